@@ -1,5 +1,8 @@
 //! Cuts a log at its first damage, and keeps all before it. That can lose acknowledged entries, so
 //! only an operator asks for it.
+//!
+//! While the log does not open, `cut_files` removes the files and bytes from the place of the error
+//! on. Once it opens, `cut_entries` truncates it at its first corrupt entry.
 
 use std::io;
 
@@ -24,12 +27,12 @@ pub fn cut_at_damage<D: Disk>(
     disk: &mut D,
     options: &WalOptions,
 ) -> Result<Option<String>, WalError> {
-    let mut found = Vec::new();
+    let mut earlier_errors = Vec::new();
     loop {
         let error = match cut_entries(disk, options) {
-            Ok(damage) => return Ok(damage.or(found.pop())),
+            Ok(damage) => return Ok(damage.or(earlier_errors.pop())),
             // The same error again means that the last step did not help.
-            Err(error) if found.contains(&error.to_string()) => return Err(error),
+            Err(error) if earlier_errors.contains(&error.to_string()) => return Err(error),
             Err(error) => error,
         };
         let first = Head::load(disk)?.map_or(1, |(_, segment)| segment.number);
@@ -44,7 +47,7 @@ pub fn cut_at_damage<D: Disk>(
         if let Some(number) = number {
             cut_files(disk, first, &numbers, number, offset).map_err(io_error("cut", FOLDER))?;
         }
-        found.push(error.to_string());
+        earlier_errors.push(error.to_string());
     }
 }
 
@@ -77,14 +80,19 @@ fn cut_files<D: Disk>(
 ) -> io::Result<()> {
     let file = disk.open(&segment_name(number))?;
     let header = file.as_ref().and_then(header_of).filter(|header| header.number == number);
+    // The number of the last segment that stays.
     let last = match (&file, header) {
-        // The frames may all be there. The next opening shows where they end.
+        // The file has the wrong length, but its frames may all be there. The next opening shows
+        // where they end.
         (Some(file), Some(header)) if file.len()? != header.bytes => {
             unseal(file)?;
             return file.set_len(header.bytes).and_then(|()| file.sync());
         }
+        // The damage is inside of the segment, so its beginning stays.
         _ if offset > 0 => number,
+        // The segment is missing, or its header is damaged.
         _ if number > first => number - 1,
+        // No segment would be left.
         _ => return Ok(()),
     };
     for later in numbers.iter().rev().take_while(|later| **later > last) {
@@ -93,7 +101,8 @@ fn cut_files<D: Disk>(
     disk.sync_dir(FOLDER)?;
     let file = disk.open(&segment_name(last))?.ok_or(io::ErrorKind::NotFound)?;
     if offset >= SEGMENT_HEADER_BYTES {
-        // This also erases the descriptors. An opening makes them again from the frames.
+        // Zero the file from the damage on. This also erases the descriptors (the copies of headers
+        // at its end), which an opening makes again from the frames.
         let length = file.len()?;
         file.set_len(offset)?;
         file.set_len(length)?;
@@ -107,7 +116,8 @@ fn header_of<F: DiskFile>(file: &F) -> Option<SegmentHeader> {
     SegmentHeader::decode(&bytes).ok()
 }
 
-/// Erases the seal and the summary, so that an opening reads the segment and lets the log end in it.
+/// Erases the seal, which says that the log continues in the next segment, and the summary of the
+/// entries. An opening then reads the segment, and lets the log end in it.
 fn unseal<F: DiskFile>(file: &F) -> io::Result<()> {
     write_over(file, &vec![0; to_usize(SEGMENT_HEADER_BYTES - SEAL_OFFSET)], SEAL_OFFSET)?;
     file.sync()

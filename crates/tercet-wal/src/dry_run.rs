@@ -24,6 +24,7 @@ pub struct DryRunFile<F>(Rc<RefCell<Contents<F>>>);
 
 #[derive(Debug)]
 struct Contents<F> {
+    /// It is `None` for a file that the dry run has created.
     real: Option<F>,
     /// How much of the real file is left. Zeros follow it, up to `length`.
     real_length: u64,
@@ -135,6 +136,8 @@ impl<F: DiskFile> DiskFile for DryRunFile<F> {
         let Contents { length, writes, .. } = &mut *self.0.borrow_mut();
         let end = offset + bytes.len() as u64;
         *length = end.max(*length);
+        // The new write replaces what it overlaps. Of older writes, the parts before and after it
+        // stay.
         let rest = written_at(writes, end).map(<[u8]>::to_vec);
         writes.extract_if(offset..end, |_, _| true).for_each(drop);
         if let Some((at, before)) = writes.range_mut(..offset).next_back() {

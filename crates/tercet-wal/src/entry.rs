@@ -76,8 +76,9 @@ pub const KIND_APPEND: u8 = 8;
 pub const KIND_RELOCATE: u8 = 9;
 
 impl EntryHeader {
-    /// Returns whether an opening of the log lists this entry. A summary has room for few marks, so no
-    /// entry is one that clients can cause at will.
+    /// Returns whether this entry is a *mark*: one without records, whose index and kind an opening
+    /// of the log reports. The summary of a segment has room for few marks, so the kinds that
+    /// clients can cause at will are left out.
     pub const fn is_mark(&self) -> bool {
         self.record_count == 0 && !matches!(self.kind, KIND_RECORDS | KIND_APPEND | KIND_RELOCATE)
     }
@@ -138,6 +139,7 @@ impl Entry {
         body: impl IntoIterator<Item = &'a [u8]>,
     ) -> Self {
         assert!(arena.is_empty(), "what was made was taken");
+        // The checksum and the length of the body are filled in below.
         arena.put_bytes(0, 8);
         arena.put_u64_le(header.term);
         arena.put_u64_le(header.index);

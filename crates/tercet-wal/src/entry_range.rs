@@ -1,4 +1,7 @@
 //! Consecutive entries on disk. The log looks up where they are, and any thread can read them.
+//!
+//! One read takes all bytes from the first entry to the last. Each entry is then verified against
+//! its own checksum, and against the location that the log has recorded for it.
 
 use std::io;
 use std::ops::Range;
@@ -54,9 +57,11 @@ impl<F: DiskFile> StoredEntries<F> {
 #[derive(Debug)]
 pub struct EntryRange<F> {
     pub(crate) file: Arc<F>,
+    /// The name of the file, for errors.
     pub(crate) path: String,
     /// The index of the first entry.
     pub(crate) first: u64,
+    /// The location of each entry in the file. There is at least one.
     pub(crate) places: Vec<EntryLocation>,
 }
 
@@ -99,6 +104,7 @@ impl<F: DiskFile> EntryRange<F> {
         self.verify(places, &buffer.into())
     }
 
+    /// Returns the entries up to the first corrupt one. `buffer` begins at the first of `places`.
     fn verify(&self, places: &[EntryLocation], buffer: &Bytes) -> Result<Vec<Entry>, WalError> {
         let start = places[0].offset;
         let mut entries = Vec::with_capacity(places.len());

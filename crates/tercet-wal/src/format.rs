@@ -1,5 +1,12 @@
 //! The encoding of a segment's header, seal, frames and descriptors. docs/internals/wal-format.md specifies
 //! it.
+//!
+//! ```text
+//!  segment  │ header │ seal │ summary │ frame 1 │ frame 2 │ → zeros ← │ descriptors │
+//! ```
+//! A *segment* is one file of the log, and a *frame* has the entries of one write. The *seal* marks
+//! a segment as complete. A *descriptor* (`id` in names) is a second copy of the header of a frame
+//! or an entry. Each of these has a checksum, which `encode` fills in last.
 
 use bytes::{Buf, BufMut};
 
@@ -19,8 +26,11 @@ pub(crate) const ID_BYTES: usize = 48;
 /// The format version that this program writes, and the highest that it reads.
 pub(crate) const VERSION: u8 = 1;
 const SEGMENT_MAGIC: &[u8; 7] = b"TCTWAL\n";
+/// The bytes "TFRM".
 const FRAME_MAGIC: u32 = 0x4d52_4654;
+/// The bytes "SEAL".
 const SEAL_MAGIC: u32 = 0x4c41_4553;
+/// The tags of the two kinds of descriptors.
 const ID_FRAME: u8 = 1;
 const ID_ENTRY: u8 = 2;
 
@@ -185,6 +195,7 @@ pub(crate) enum HeaderError {
     Newer(u8),
 }
 
+/// Slots count from 1, so 0 stands for no vote.
 fn vote_byte(vote: Option<u8>) -> u8 {
     vote.unwrap_or(0)
 }
@@ -325,6 +336,7 @@ impl FrameHeader {
     }
 }
 
+/// Returns `FrameHeader::space` for a frame whose entries take `body_bytes`.
 pub(crate) const fn frame_space(body_bytes: u64) -> u64 {
     (FRAME_HEADER_BYTES as u64 + body_bytes).next_multiple_of(8)
 }

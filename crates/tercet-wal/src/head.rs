@@ -15,6 +15,7 @@ const NEW_FILE: &str = "wal/head.new";
 const MAGIC: &[u8; 8] = b"TCTHEAD\n";
 /// The length of the header of a segment, without the zeros that follow it.
 const SEGMENT_BYTES: usize = 64;
+/// The length before the content: the magic, the checksum, the index, the term and that header.
 const FIXED_BYTES: usize = 8 + 4 + 8 + 8 + SEGMENT_BYTES;
 
 /// The last entry that was trimmed from a log, and what the caller must know of the trimmed
@@ -55,6 +56,8 @@ impl Head {
         let index = rest.get_u64_le();
         let term = rest.get_u64_le();
         let first = SegmentHeader::decode(&rest.split_to(SEGMENT_BYTES)).ok()?;
+        // No log gets near the largest index, and its first segment cannot begin after its first
+        // entry.
         let is_possible = index > 0 && index < u64::MAX / 2 && first.last_index <= index;
         is_possible.then_some((Self { index, term, content: rest }, first))
     }

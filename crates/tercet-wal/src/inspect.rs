@@ -1,5 +1,9 @@
 //! Reading the log of a directory without opening it, for `tercet verify` and `tercet inspect`. It
 //! takes no lock, writes nothing, and continues after a fault.
+//!
+//! The log is a series of *segment* files. Each has a header and *frames*, one for each write, and
+//! a *seal* once the log continues in the next one. The *head* stands for trimmed entries. The walk
+//! checks that each segment continues the one before it.
 
 use std::fs::File;
 use std::ops::Range;
@@ -148,6 +152,8 @@ fn walk_dyn(dir: &Path, found: &mut dyn FnMut(InspectedItem)) -> std::io::Result
                 continue;
             }
             Err(HeaderError::NotOne) => {
+                // The earlier segments determine the header. A valid frame after it shows that this
+                // is the expected segment.
                 let length = bytes.len() as u64;
                 let first_frame = next_frame;
                 let header = SegmentHeader {

@@ -1,5 +1,9 @@
 //! A directory in memory, for tests and the simulator. It models a disk with a page cache: a crash
 //! loses or tears writes that were not synced.
+//!
+//! Each file has two contents: the `cache`, which programs see, and the `durable` one. A sync
+//! copies the first to the second. A test can also let a sync fail, let a write go *astray* (it is
+//! lost, or lands in another page), and corrupt bytes or make them unreadable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -39,19 +43,24 @@ struct MemContent {
 
 #[derive(Clone, Debug, Default)]
 struct MemState {
+    /// The contents, by the ids to which the names refer.
     files: BTreeMap<u64, MemContent>,
     /// The file names as programs see them.
     names: BTreeMap<String, u64>,
     /// The file names that survive a crash.
     durable_names: BTreeMap<String, u64>,
     next_file: u64,
+    /// The free bytes, unless `capacity` is set.
     free: u64,
     /// The size of the disk, if it was limited.
     capacity: Option<u64>,
     /// The number of writes and syncs until the machine crashes. At 0 it has crashed.
     steps_left: Option<u64>,
+    /// The sync that brings this to 0 fails.
     syncs_until_error: Option<u64>,
+    /// The write that a later sync is to lose.
     astray: Option<MisdirectedWrite>,
+    /// The number of writes that were lost in this way.
     gone_astray: u64,
     read_bytes: u64,
 }
@@ -159,6 +168,7 @@ impl MemContent {
         let before = self.durable[here.clone()].to_vec();
         let written = self.cache[here.clone()].to_vec();
         let pages = self.durable.len().min(self.cache.len()) / PAGE;
+        // The upper half of the seed chooses the page in which the write lands.
         let elsewhere = at(astray.seed >> 32, pages);
         self.sync();
         let durable = Arc::make_mut(&mut self.durable);
@@ -171,6 +181,7 @@ impl MemContent {
         Some(())
     }
 
+    /// Does what a failed sync does on Linux: the dirty pages look clean, and are not written.
     fn fail_to_sync(&mut self) {
         for range in std::mem::take(&mut self.dirty) {
             let end = range.end.min(self.cache.len());
@@ -193,6 +204,7 @@ impl MemState {
         self.capacity.map_or(self.free, |capacity| capacity.saturating_sub(self.used()))
     }
 
+    /// Counts an operation towards the planned crash, and fails if that has happened.
     fn step(&mut self) -> io::Result<()> {
         match &mut self.steps_left {
             Some(0) => Err(dead()),
@@ -284,6 +296,7 @@ impl MemDisk {
             CrashSurvival::All => true,
             CrashSurvival::None => false,
             CrashSurvival::Random(_) => {
+                // A step of the generator xorshift64, whose state must not be 0.
                 coin ^= coin << 13;
                 coin ^= coin >> 7;
                 coin ^= coin << 17;
@@ -508,6 +521,7 @@ impl DiskFile for MemFile {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let MemContent { cache, dirty, failed, unreadable, .. } = state.content(self.id);
+        // A write to a part of a block fails if the rest of that block cannot be read.
         let first = written.start - written.start % BLOCK..written.start;
         let end = written.end.next_multiple_of(BLOCK).min(cache.len() as u64);
         for beside in [first, written.end..end].into_iter().filter(|part| !part.is_empty()) {

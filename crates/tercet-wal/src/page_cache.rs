@@ -1,4 +1,7 @@
 //! The page cache of real files, which hides what goes bad on the disk beneath it.
+//!
+//! A read can return good bytes from the cache while the disk has bad ones. The functions here make
+//! the next read show what the disk has. A *folio* is a group of pages that Linux caches as a unit.
 
 use std::fs::File;
 use std::io;
@@ -49,6 +52,7 @@ fn are_equal(cached: &File, direct: &File, bytes: &Range<u64>) -> io::Result<boo
     let block = to_usize(BLOCK);
     for start in bytes.clone().step_by(to_usize(STRETCH_BYTES_MAX)) {
         let mut expected = vec![0; to_usize((bytes.end - start).min(STRETCH_BYTES_MAX))];
+        // The direct read begins at the border of a block, so many bytes before `start`.
         let lead = to_usize(start % BLOCK);
         let length = (lead + expected.len()).next_multiple_of(block);
         let mut memory = vec![0_u8; length + block];

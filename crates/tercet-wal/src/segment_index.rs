@@ -13,6 +13,10 @@
 //! ```
 //! A summary is optional. If it is corrupt or does not match the segment, the whole segment is read
 //! instead.
+//!
+//! A segment is *sealed* when it is full. A *descriptor* (`id` in names) is a small copy of the
+//! header of an entry, or of a *frame*: the entries of one write. A *run* is a series of entries of
+//! one term, and a *mark* is an entry without records that an opening of the log reports.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -390,6 +394,7 @@ pub(crate) fn walk(
 ) -> Option<ScannedDescriptors> {
     let mut walked = ScannedDescriptors { contents, frames: Vec::new() };
     let ScannedDescriptors { contents, frames } = &mut walked;
+    // `at` rises through the frames and entries, while `slot` falls through their descriptors.
     let mut at = within.start;
     let mut slot = top;
     for id in ids.rchunks(ID_BYTES) {

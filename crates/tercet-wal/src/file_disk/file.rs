@@ -1,4 +1,8 @@
-//! A real file that may give up its descriptor. So a log of any length needs only [`OPEN_MAX`] for its old files.
+//! A real file that may give up its file descriptor, and opens itself again when it is needed. So a
+//! log of any length needs only [`OPEN_MAX`] descriptors for its old files.
+//!
+//! The descriptor is open while someone holds it. A file holds (*pins*) its own until
+//! `allow_close`. After that, `OpenFiles` holds it until newer ones push it out.
 
 use std::collections::VecDeque;
 use std::fs::{File, Metadata};
@@ -18,7 +22,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The descriptors of such files, the oldest first.
+/// The descriptors of the files that may be closed, the oldest first.
 #[derive(Default, Debug)]
 pub(super) struct OpenFiles(Mutex<VecDeque<Arc<File>>>);
 
@@ -42,11 +46,15 @@ pub struct RealFile {
 
 #[derive(Debug)]
 struct FileState {
+    /// Tells whether the file at the path is still this one.
     identity: FileIdentity,
     descriptor: Weak<File>,
     /// Keeps the descriptor open. A write sets it until the sync, because another descriptor could miss its error.
     pinned: Option<Arc<File>>,
+    /// Whether `allow_close` was called.
     may_close: bool,
+    /// It is set if the file was discarded. The drop then hands the file to the thread that frees
+    /// it.
     ticket: Option<ReclaimTicket>,
 }
 
@@ -93,11 +101,13 @@ impl RealFile {
         }))
     }
 
+    /// Returns a descriptor that stays open at least until the next sync.
     fn pin(&self) -> io::Result<Arc<File>> {
         let file = self.open()?.ok_or(io::ErrorKind::NotFound)?;
         Ok(Arc::clone(lock(&self.state).pinned.get_or_insert(file)))
     }
 
+    /// Gives the page cache a hint about these bytes, unless the file cannot be opened.
     fn advise(&self, advice: fn(&File, Range<u64>), bytes: Range<u64>) {
         if let Ok(Some(file)) = self.open() {
             advice(&file, bytes);
@@ -109,6 +119,7 @@ impl Drop for RealFile {
     fn drop(&mut self) {
         let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
         lock(&self.open_files.0).retain(|open| Arc::as_ptr(open) != state.descriptor.as_ptr());
+        // A discarded file has lost its name already, unless it may be closed.
         let pinned = state.pinned.take().filter(|_| !state.may_close);
         if let Some(ticket) = state.ticket.take() {
             ticket.queue(match pinned {

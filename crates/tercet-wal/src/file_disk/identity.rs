@@ -80,7 +80,8 @@ impl FileIdentity {
 
     /// Opens the file at a path, if it is this one, and takes over its present number.
     pub(super) fn reopen(&mut self, path: &Path) -> io::Result<Option<File>> {
-        let file = match with_descriptor(|| open_file(&options(false), path)) {
+        let may_create = false;
+        let file = match with_descriptor(|| open_file(&options(may_create), path)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             opened => opened?,
         };

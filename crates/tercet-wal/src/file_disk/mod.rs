@@ -1,4 +1,8 @@
-//! A directory of real files.
+//! A directory of real files: the [`Disk`] of a running node.
+//!
+//! A lock keeps other processes out, and no symbolic link is followed. Two slow tasks run on
+//! threads of their own: a file is *prepared* by filling it with zeros before the log needs it, and
+//! the *reclaimer* frees the space of discarded files.
 
 mod file;
 mod identity;
@@ -62,6 +66,7 @@ struct DiskState {
 #[derive(Debug)]
 struct PreparedFile {
     done: mpsc::Receiver<io::Result<File>>,
+    /// Tells the thread that the log waits for the file.
     is_awaited: Arc<AtomicBool>,
 }
 
@@ -149,13 +154,16 @@ impl FileDisk {
     /// # Errors
     /// Returns the file system's error.
     pub fn is_writable_by_others(&self) -> io::Result<bool> {
-        Ok(fs::metadata(&self.dir)?.mode() & 0o022 != 0)
+        const WRITABLE_BY_GROUP_OR_ALL: u32 = 0o022;
+        Ok(fs::metadata(&self.dir)?.mode() & WRITABLE_BY_GROUP_OR_ALL != 0)
     }
 
+    /// Wraps an open file of this directory.
     fn adopt(&self, name: &str, file: File) -> io::Result<RealFile> {
         RealFile::new(file, self.dir.join(name), Arc::clone(&self.shared.open_files))
     }
 
+    /// Creates the folder of the file `name`, unless it exists.
     fn make_folder(&self, name: &str) -> io::Result<()> {
         let Some((folder, _)) = name.rsplit_once('/') else {
             return Ok(());
@@ -196,6 +204,7 @@ fn refuse_link(path: &Path) -> io::Result<()> {
     }
 }
 
+/// Returns the options to read and write a file. With `create`, a missing one is made.
 fn options(create: bool) -> OpenOptions {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(create).mode(0o600);
@@ -332,7 +341,8 @@ impl Disk for FileDisk {
     }
 
     fn discard(&mut self, name: &str, file: &RealFile) -> io::Result<()> {
-        // To lose their names now, a thousand segments would need a descriptor each.
+        // A file that may be closed keeps its name until it is freed. Without a name it would have
+        // to stay open, and a trim of a thousand segments would need a thousand descriptors.
         if !file.may_close() {
             self.remove(name)?;
         }

@@ -14,15 +14,19 @@ use std::time::{Duration, Instant};
 
 use super::identity::FileIdentity;
 
-/// The bytes of a step: usually, and while the space is needed.
-const STEP_BYTES: (u64, u64) = (512 << 10, 8 << 20);
+/// The bytes that a step frees.
+const STEP_BYTES: u64 = 512 << 10;
+/// The same while the space is needed.
+const URGENT_STEP_BYTES: u64 = 8 << 20;
 /// A pause takes so many times as long as its step, up to [`PAUSE_MAX`].
 const PAUSE_TIMES: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
 pub(super) enum Discarded {
+    /// An open file whose name is removed.
     Unlinked(Arc<File>),
+    /// A closed file that still has its name.
     Named(PathBuf, FileIdentity),
 }
 
@@ -30,6 +34,7 @@ pub(super) enum Discarded {
 struct ReclaimerState {
     /// Each file comes with its size. `None` ends the thread.
     queue: mpsc::Sender<Option<(Discarded, u64)>>,
+    /// The size of the discarded files, as far as they are not freed yet.
     pending_bytes: AtomicU64,
     is_stopping: AtomicBool,
 }
@@ -106,10 +111,11 @@ impl ReclaimerState {
         while length > 0 && !self.is_stopping.load(Ordering::Relaxed) {
             let stat = rustix::fs::fstatvfs(&*file)?;
             let begun = Instant::now();
-            // The node counts pending bytes as free, so most of that sum must be real.
+            // The node counts pending bytes as free. So hurry if they exceed a quarter of the space
+            // that is really free.
             let is_needed = self.pending_bytes.load(Ordering::Relaxed)
                 > stat.f_bavail.saturating_mul(stat.f_frsize) / 4;
-            length = length.saturating_sub(if is_needed { STEP_BYTES.1 } else { STEP_BYTES.0 });
+            length = length.saturating_sub(if is_needed { URGENT_STEP_BYTES } else { STEP_BYTES });
             file.set_len(length)?;
             self.pending_bytes.fetch_sub(counted.saturating_sub(length), Ordering::Relaxed);
             *counted = length.min(*counted);

@@ -1,6 +1,10 @@
 //! Opening an existing log. Recovery distinguishes an interrupted write from corruption, and
 //! corruption that can be repaired from corruption that cannot.
 //!
+//! A *frame* is what one write put into a segment file. Its *parts* are its header and its entries.
+//! Each part has a *descriptor*: a second copy of its key facts at the end of the file. A full
+//! segment has a *seal*, which says that the log continues, and usually a *summary* of its entries.
+//!
 //! docs/internals/wal-format.md gives the reasons for these rules. The use of descriptors follows Alagappan
 //! et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018.
 //! 1. An intact frame is valid, with or without its descriptors.
@@ -224,6 +228,7 @@ impl<D: Disk> LogRecovery<D> {
             && header.first_frame == wal.next_frame
             && header.last_index == wal.last_on_disk;
         let summary = SegmentIndex::trusted(&block, &header).filter(|_| continues)?;
+        // Terms never fall along the log. A run is a series of entries of one term.
         let before = recovered.runs.partition_point(|(_, first)| *first < summary.points.first);
         let term_before = before.checked_sub(1).map_or(0, |run| recovered.runs[run].0);
         let is_later = summary.runs.first().is_none_or(|(term, _)| *term >= term_before)
@@ -243,6 +248,7 @@ impl<D: Disk> LogRecovery<D> {
         let Self { wal, recovered, .. } = self;
         wal.begin_segment(file, header);
         cut(wal, recovered, points.first);
+        // A run of one term may continue from the segment before.
         if let Some((term, _)) = runs.first()
             && recovered.runs.last().is_some_and(|(last_term, _)| last_term == term)
         {

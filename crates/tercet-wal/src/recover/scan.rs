@@ -1,6 +1,17 @@
 //! The scan through the frames of one segment. Each part of a frame is on disk twice: as its bytes,
 //! and as a descriptor. The scan takes whichever is intact, by the rules in `mod.rs`. It knows no
 //! other segment, and writes nothing.
+//!
+//! A *frame* is what one write put into the segment, and its *parts* are its header and its
+//! entries. A *descriptor* (`id` in names) repeats the key facts of one part, in a *slot* of fixed
+//! size:
+//!
+//! ```text
+//!  │ header │ frame 1 │ frame 2 │ →   zeros   ← │ descriptors 2 │ descriptors 1 │
+//!                     ▲ end                                     ▲ ids       after frame 1
+//! ```
+//! If a part has neither copy, its slot is empty, and no later frame follows, then a crash has
+//! interrupted the write: the frame is *torn*. Any other loss of both copies is corruption.
 
 use std::ops::Range;
 
@@ -41,11 +52,13 @@ pub(crate) struct SegmentScan<'a> {
     pub(crate) bytes: &'a [u8],
     /// The ranges that could not be read. They are zeros in `bytes`.
     pub(crate) unreadable: &'a [Range<u64>],
+    /// The number of the segment.
     pub(crate) number: u32,
     /// The offset at which the next frame is expected.
     pub(crate) end: u64,
     /// The offset of the lowest descriptor of the frames so far.
     pub(crate) ids: u64,
+    /// The sequence number that the next frame must have.
     pub(crate) next_frame: u64,
     pub(crate) log_id: u16,
 }
@@ -145,7 +158,7 @@ impl SegmentScan<'_> {
         let Some(last) = last_nonzero(rest) else {
             return NextFrame::End;
         };
-        if let Some(seq) = self.later(last) {
+        if let Some(seq) = self.later_frame(last) {
             return self.corrupt(&format!("a frame is not there, but frame {seq} follows it"));
         }
         NextFrame::Torn { to: self.end + last as u64 + 1 }
@@ -312,6 +325,7 @@ impl SegmentScan<'_> {
         (is_readable && crc32c::crc32c(&frame[4..]) == header.crc).then_some(header)
     }
 
+    /// Returns the descriptors that a frame should have: its own, and then those of its entries.
     pub(crate) fn expected_ids(frame: &FoundFrame) -> Vec<Descriptor> {
         let offset = u32::try_from(frame.offset).expect("a segment is below 4 GiB");
         let of_frame = Descriptor::Frame(FrameDescriptor::of(&frame.header, offset));
@@ -323,7 +337,7 @@ impl SegmentScan<'_> {
     /// Searches for the remains of a later frame, when the next frame cannot be reconstructed.
     /// `last` is the position of the last byte that is not zero before the known descriptors.
     /// Returns the sequence number of the later frame.
-    fn later(&self, last: usize) -> Option<u64> {
+    fn later_frame(&self, last: usize) -> Option<u64> {
         let used = self.end + last as u64 + 1;
         self.later_descriptor(used).or_else(|| self.later_header(used))
     }
@@ -378,6 +392,7 @@ pub(super) fn is_zero(bytes: &[u8]) -> bool {
     last_nonzero(bytes).is_none()
 }
 
+/// Returns a scan that stands before the first frame of a segment.
 pub(crate) fn scan_of<'a>(
     header: &SegmentHeader,
     bytes: &'a [u8],
@@ -397,6 +412,7 @@ pub(crate) fn scan_of<'a>(
 /// Returns the offsets of the descriptors of a frame's entries. `ids` is the offset of the lowest
 /// descriptor before this frame.
 pub(super) fn entry_slots(ids: u64) -> impl Iterator<Item = u64> {
+    // The first slot below `ids` has the descriptor of the frame itself.
     (2..).map(move |slot| ids.saturating_sub(slot * ID_BYTES as u64))
 }
 

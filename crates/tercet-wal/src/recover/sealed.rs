@@ -1,5 +1,9 @@
 //! The scan of a sealed segment while the log is open. A reader or the scrubber asks for it when
 //! descriptors are corrupt. The end of the frames is known, so no frame can be an interrupted write.
+//!
+//! A *sealed* segment is a full file of the log. Its *frames* hold the entries, one frame for each
+//! write. Its *descriptors* are second copies of their headers. The scan takes each header from
+//! whichever copy is intact, and so finds the locations of the entries and the bytes to repair.
 
 use super::scan::{
     NextFrame, Rewrites, SegmentScan, entry_slots, frame_repairs, read_segment_file,
@@ -58,6 +62,7 @@ pub(crate) fn scan_sealed<F: DiskFile>(
         scan.pass(&frame);
         repairs.extend(frame_repairs(&frame, scan.ids));
     }
+    // The scan must have found the entries that the segment had when it was sealed.
     let SparseIndex { first, count, .. } = segment.points;
     if (contents.first, contents.places.len() as u64) != (first, count) || scan.end != segment.end {
         return Err(corrupt(0, "what stands in it is not what stood there once".to_owned()));

@@ -1,5 +1,9 @@
 //! A snapshot of the list of segments, with which other threads find and read old entries.
 //!
+//! A *sealed* segment is one that is full. The location of every n-th of its entries is in memory:
+//! these are its *points*. Each entry has a small *descriptor* on the disk, with its location and
+//! the sequence number of its first record.
+//!
 //! A search for a record bisects the points of all sealed segments, and reads one descriptor for
 //! each step. It then reads the descriptors from the point that it has found on.
 

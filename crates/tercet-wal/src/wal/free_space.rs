@@ -1,4 +1,8 @@
 //! Decides whether entries fit in a log. A leader asks the same of its followers' logs.
+//!
+//! Entries fit if the newest segment file has room for them, or if the disk has room for a new one.
+//! Records may not use the last of either. The end of a segment (`VOTES_RESERVE`) stays for votes
+//! and for entries without records, and a quarter of the disk's *reserve* stays for a trim.
 
 use super::write::{VOTES_RESERVE, segment_for, space};
 use super::{Segment, Wal};
@@ -61,14 +65,15 @@ impl<D: Disk> Wal<D> {
     /// frees it.
     pub fn has_space_for(&self, count: usize, bytes: usize, has_records: bool) -> bool {
         let need = space(self.staged_count + count, self.staged_bytes + bytes);
-        // Other entries leave the space to begin anew with the leader's head, which may have grown.
+        // Entries without records must leave space, too. The node may have to replace its log by
+        // the leader's head (what is known of trimmed entries), which may be larger than its own.
         let head = self.head.as_ref().map_or(0, |head| head.content.len() as u64);
-        let kept = if has_records {
+        let for_new_head = if has_records {
             0
         } else {
             segment_for(VOTES_RESERVE + 2 * head).min(self.options.reserve_bytes / 4)
         };
-        has_space(self.free_space(), need, self.smallest_segment(need) + kept, has_records)
+        has_space(self.free_space(), need, self.smallest_segment(need) + for_new_head, has_records)
     }
 
     /// Returns whether another node can store an entry with so many `bytes` of records, after the `backlog` of bytes

@@ -1,5 +1,16 @@
 //! The log itself. [`Wal::stage`] collects changes, [`Wal::begin_write`] plans their frame
 //! (`write.rs`), and [`Wal::read`] returns entries (`read.rs`). This file has the state and the staging.
+//!
+//! A change is *staged* while it waits in memory for a write. A *frame* is what one write puts into
+//! a *segment*, which is one file of the log. The *head* stands for the trimmed entries.
+//!
+//! ```text
+//!  ── trimmed ──┼────────── on disk ──────────┼──── staged ────┤
+//!               first_index                kept       last_index
+//!                                  ├──── tail, in memory ──────┤
+//! ```
+//! Each frame and each entry has a *descriptor*: a second copy of its header at the end of the
+//! segment. The names `id` and `ids` mean descriptors.
 
 mod files;
 mod free_space;
@@ -246,6 +257,7 @@ struct SparseSpan {
 }
 
 impl<F> Segment<F> {
+    /// Returns the bytes between the points at the positions `from` and `to`.
     fn span(&self, from: usize, to: usize) -> SparseSpan {
         let id_end = |point: &Point| u64::from(point.id) + ID_BYTES as u64;
         let offset = |point: &Point| u64::from(point.offset);
@@ -259,6 +271,7 @@ impl<F> Segment<F> {
         }
     }
 
+    /// Returns the free bytes between the frames and the descriptors.
     const fn room(&self) -> u64 {
         self.ids.saturating_sub(self.end)
     }
@@ -272,9 +285,11 @@ pub struct Wal<D: Disk> {
     pub(crate) head: Option<Head>,
     /// The number of the first segment, which is 1 unless the log was trimmed.
     pub(crate) first_segment: u32,
+    /// The oldest first. Frames go into the last one.
     pub(crate) segments: Vec<Segment<D::File>>,
     /// The content of the newest segment, without staged changes.
     pub(crate) contents: SegmentContents,
+    /// The locations that were last looked up in older segments.
     blocks: RefCell<LocationCache>,
     /// The last result of [`Self::files`].
     files: RefCell<Option<Arc<SegmentFiles<D::File>>>>,
@@ -283,7 +298,9 @@ pub struct Wal<D: Disk> {
     pub(crate) faulty: BTreeMap<u64, EntryHeader>,
     /// The last index of the log on disk, without staged changes.
     pub(crate) last_on_disk: u64,
+    /// The term and the vote, without staged changes.
     pub(crate) hard_state: StoredHardState,
+    /// The sequence number of the next frame.
     pub(crate) next_frame: u64,
     /// The latest entries, including the staged ones.
     tail: VecDeque<Entry>,
@@ -291,15 +308,19 @@ pub struct Wal<D: Disk> {
     staged_hard_state: Option<StoredHardState>,
     /// A staged head, with which the log begins anew.
     staged_head: Option<Head>,
+    /// The index from which the next frame truncates the entries on disk.
     staged_truncate: Option<u64>,
     /// The number of staged entries, which are the last ones of `tail`.
     staged_count: usize,
     staged_bytes: usize,
+    /// Whether any change is staged.
     staged: bool,
     /// The number of staged entries for which the newest segment was made, while only entries were
     /// staged since. If the later ones do not fit, these are written alone, or it would stay empty.
     segment_made_for: Option<usize>,
+    /// Whether the staged entries may be divided between segments.
     fills_segments: bool,
+    /// How many frames in a row have left entries staged.
     partial_writes: u64,
     /// Whether a write has begun and not ended.
     is_writing: bool,
@@ -309,9 +330,11 @@ pub struct Wal<D: Disk> {
     unwritten_from: Option<u64>,
     /// A frame for which the disk had no space. It is written again before the next one.
     refused: Option<FrameWrite<D::File>>,
+    /// The head of a trim, until it is stored.
     requested_trim: Option<Head>,
     /// The segments that a trim has taken out, and whose files are not deleted yet.
     deleted: Vec<(String, Arc<D::File>)>,
+    /// Whether a write or a sync has failed. The log then refuses all writes.
     poisoned: bool,
     /// The position of the segment that [`Self::check_files`] checked last, besides the newest one.
     check_next: usize,

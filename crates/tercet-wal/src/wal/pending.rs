@@ -5,6 +5,9 @@
 //!  Wal::begin_write ─► PlannedWrite::write ─► PendingSync::sync ─► Wal::end_write
 //!                      └────────── on any thread ────────────┘
 //! ```
+//! The usual write is a *frame*: all entries that share one sync. It comes with *descriptors*,
+//! which are second copies of its headers at the end of the segment file. Other writes make a new
+//! segment, store the *head* that stands for trimmed entries, or delete old segments.
 
 use std::io;
 use std::sync::Arc;
@@ -21,13 +24,17 @@ use crate::segment_index::SparseIndex;
 pub(super) struct FrameWrite<F> {
     pub(super) file: Arc<F>,
     pub(super) name: String,
+    /// The offset of the frame in the file.
     pub(super) offset: u64,
     pub(super) header: [u8; FRAME_HEADER_BYTES],
     pub(super) entries: Vec<Entry>,
+    /// The offset of `ids` in the file.
     pub(super) ids_offset: u64,
+    /// The encoded descriptors.
     pub(super) ids: Vec<u8>,
+    /// If set, the disk begins to make this file after the write.
     pub(super) prepare: Option<NextFile>,
-    /// Whether the frame has everything that was staged.
+    /// Whether the frame has everything that was staged, which means: collected for a write.
     pub(super) has_all: bool,
 }
 
@@ -52,19 +59,16 @@ pub(super) struct SegmentWrite<F> {
 /// The state of the log before a new segment.
 #[derive(Debug)]
 pub(super) enum Follows<F> {
+    /// The log is new.
     Nothing,
-    /// The newest segment, which gets its seal and summary: the bytes in `block`.
-    Segment {
-        file: Arc<F>,
-        name: String,
-        block: Vec<u8>,
-        points: SparseIndex,
-        has_summary: bool,
-    },
+    /// The newest segment so far. It gets the bytes in `block`: its seal, which marks it as
+    /// complete, and the summary of its entries.
+    Segment { file: Arc<F>, name: String, block: Vec<u8>, points: SparseIndex, has_summary: bool },
     /// A head, which replaces the whole log.
     Head(Head),
 }
 
+/// What one write does.
 #[derive(Debug)]
 pub(super) enum WriteJob<F> {
     Frame(FrameWrite<F>),
@@ -75,6 +79,7 @@ pub(super) enum WriteJob<F> {
     Delete(Vec<(String, Arc<F>)>),
 }
 
+/// The result of a `WriteJob`. "Refused" means that the disk had no space.
 #[derive(Debug)]
 pub(super) enum WriteOutcome<F> {
     Frame {

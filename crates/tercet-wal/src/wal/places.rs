@@ -1,5 +1,8 @@
-//! Reads of scattered entries whose places the caller has kept. They need no descriptors, so a reader of
-//! one entry in a thousand does not pay for the others.
+//! Reads of scattered entries whose *places* the caller has kept: the offset and the length of each
+//! in its segment file. The log need not look these up on the disk, so a reader of one entry in a
+//! thousand does not pay for the others.
+//!
+//! Places that lie close together are joined to an *extent* ([`EntrySpan`]), which is read at once.
 
 use std::ops::Range;
 use std::sync::Weak;
@@ -32,15 +35,18 @@ impl EntryPlace {
 /// Neighbouring entries of one segment, which one system call reads.
 #[derive(Debug)]
 pub struct EntrySpan<F> {
+    /// The segment. If it is gone, a read finds no entries.
     file: Weak<F>,
-    /// The entries from its first one to the end of the segment.
+    /// The indexes of the entries that may be added: from its first one to the end of the segment.
     indexes: Range<u64>,
+    /// The part of the file that is read.
     bytes: Range<u64>,
 }
 
 impl<F: DiskFile> EntrySpan<F> {
     /// Returns the extent of one entry, in a segment that ends before `end_index`.
     pub(super) fn new(file: Weak<F>, place: EntryPlace, end_index: u64) -> Self {
+        // No entry is longer. For such a place the extent gets no file, and so reads nothing.
         let is_entry = place.bytes as usize <= ENTRY_HEADER_BYTES + ENTRY_BODY_BYTES_MAX;
         let file = if is_entry { file } else { Weak::new() };
         Self { file, indexes: place.index..end_index, bytes: place.offset.into()..place.end() }
@@ -89,6 +95,7 @@ impl<F: DiskFile> EntrySpan<F> {
 /// The bytes of an [`EntrySpan`], which are not verified yet.
 #[derive(Debug)]
 pub struct LoadedExtent {
+    /// The offset of `buffer` in the segment.
     offset: u64,
     buffer: Bytes,
 }
@@ -124,6 +131,7 @@ impl<D: Disk> Wal<D> {
 
     /// Returns an entry if it is durable and still in memory.
     pub fn cached(&self, index: u64) -> Option<&Entry> {
+        // `tail` has the latest entries. Those after `kept` still wait for their write.
         let at = index.checked_sub(self.tail_first()).filter(|_| index <= self.kept())?;
         self.tail.get(to_usize(at))
     }

@@ -1,4 +1,13 @@
 //! Reads of entries, and the search for the place of an entry in its segment.
+//!
+//! Where an entry is found depends on its age:
+//!
+//! - The latest entries are in memory, in the *tail*.
+//! - For the newest segment file, the location of each entry is in memory.
+//! - For an older (*sealed*) segment, only every n-th location is: these are its *points*. Each
+//!   entry has a *descriptor* at the end of the file, which states its location. A lookup reads
+//!   (*walks*) the descriptors between two points, and caches the result as a block.
+//! - If descriptors are corrupt, the whole segment is scanned.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -166,6 +175,7 @@ impl<D: Disk> Wal<D> {
         }
         let mut places = known.to_vec();
         let segment = &self.segments[position];
+        // Walk from the point at or before the first entry whose location is still unknown.
         let from = segment.points.before(first + places.len() as u64);
         let to = end_point(&segment.points, from, places.first(), last, bytes_max);
         let block_first = if places.is_empty() { segment.points.index_of(from) } else { first };

@@ -1,4 +1,10 @@
 //! Corrupt entries: how they are remembered and written again.
+//!
+//! The *descriptor* of an entry is a second copy of its term, index, length and checksum, elsewhere
+//! in the segment file. So a corrupt (*faulty*) entry keeps its place in the log, and a peer's copy
+//! can be recognised and written over it.
+//!
+//! After a failed write the log is *poisoned*: it refuses all later writes.
 
 use std::collections::BTreeSet;
 
@@ -50,6 +56,7 @@ impl<D: Disk> Wal<D> {
 
     /// Erases the summary of a segment that has a corrupt entry. The segment is then read when the
     /// log is opened again, which finds the corrupt entry.
+    /// With a summary, which lists the key facts of a full segment, the opening would skip it.
     pub(super) fn forget_summary(&mut self, position: usize) -> Result<(), WalError> {
         let segment = &mut self.segments[position];
         if !segment.has_summary {
@@ -81,13 +88,14 @@ impl<D: Disk> Wal<D> {
 
     fn write_back(&mut self, entries: &[Entry]) -> Result<Vec<u64>, WalError> {
         let mut repaired = Vec::new();
-        let mut touched = BTreeSet::new();
+        let mut changed_segments = BTreeSet::new();
         for entry in entries {
             let index = entry.header.index;
-            let is_it = |known: &EntryHeader| {
+            // Only the headers are compared, so both descriptors get the offset 0.
+            let is_same_entry = |known: &EntryHeader| {
                 EntryDescriptor::of(known, 0) == EntryDescriptor::of(&entry.header, 0)
             };
-            if !self.faulty.get(&index).is_some_and(is_it) {
+            if !self.faulty.get(&index).is_some_and(is_same_entry) {
                 continue;
             }
             let (position, place) = self.place(index)?;
@@ -98,10 +106,10 @@ impl<D: Disk> Wal<D> {
                     false => io_error("repair", &segment.name)(source),
                 },
             )?;
-            touched.insert(position);
+            changed_segments.insert(position);
             repaired.push(index);
         }
-        for position in touched {
+        for position in changed_segments {
             let segment = &self.segments[position];
             segment.file.sync().map_err(io_error("sync", &segment.name))?;
         }

@@ -1,5 +1,9 @@
 //! The scrubber, which finds corrupt entries before they are needed. Any thread loads a part of the
 //! log from the disk into the page cache. The log then verifies that part without waiting.
+//!
+//! Each header of a frame or an entry has a second copy in its segment: its *descriptor*. In a full
+//! (*sealed*) segment, these are checked and repaired, too. That goes from one *point* to the next:
+//! the points are the few entries of such a segment whose locations are in memory.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,6 +19,7 @@ use crate::segment_index::ScannedDescriptors;
 #[derive(Debug)]
 pub struct PendingScrub<F> {
     file: Arc<F>,
+    /// The bytes of the frames, and those of their descriptors.
     ranges: [Range<u64>; 2],
     part: LoadedScrub,
 }
@@ -22,6 +27,7 @@ pub struct PendingScrub<F> {
 /// A part of the log whose bytes in the page cache are those of the disk.
 #[derive(Clone, Copy, Debug)]
 pub struct LoadedScrub {
+    /// The indexes of its first and its last entry.
     first: u64,
     last: u64,
     /// The size of the part, in bytes.
@@ -59,6 +65,7 @@ impl<D: Disk> Wal<D> {
             damaged.extend(found);
             next = then;
             left = left.saturating_sub(part.bytes);
+            // The index 1 says that the scrubber has reached the end, and begins again.
             if next == 1 || left == 0 {
                 return Ok((next, damaged));
             }
@@ -149,7 +156,7 @@ impl<D: Disk> Wal<D> {
         let mut index = part.first.max(self.first_index());
         let last = part.last.min(self.last_written());
         while index <= last {
-            let end = self.scrub_identifiers(index)?.min(last);
+            let end = self.scrub_descriptors(index)?.min(last);
             if self.faulty.contains_key(&index) {
                 index += 1;
                 continue;
@@ -169,7 +176,7 @@ impl<D: Disk> Wal<D> {
     /// In a sealed segment, checks the frame headers and the descriptors from the entry `index` to
     /// the next point, and repairs them if some are corrupt. Returns the last index that may be read
     /// after this.
-    fn scrub_identifiers(&mut self, index: u64) -> Result<u64, WalError> {
+    fn scrub_descriptors(&mut self, index: u64) -> Result<u64, WalError> {
         let position = self.position_of(index);
         let segment = &self.segments[position];
         if position + 1 == self.segments.len() {
@@ -179,6 +186,7 @@ impl<D: Disk> Wal<D> {
         let from = points.before(index);
         let to = from + 1;
         let end = points.index_of(to) - 1;
+        // The check is made once for all entries up to the next point, at the first of them.
         if index != points.index_of(from) {
             return Ok(end);
         }

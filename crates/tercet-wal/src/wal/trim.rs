@@ -1,4 +1,11 @@
-//! The removal of the head of the log.
+//! The *trim*: the removal of the oldest entries of the log.
+//!
+//! A trim first stores a *head*: a small file with the index of the last removed entry, and what
+//! must still be known of the removed ones. The next write then deletes the segment files that hold
+//! no later entry. If a crash comes between the two, the next opening deletes them.
+//!
+//! The `last_before` of a segment is the last index of the log when that segment was begun. So it
+//! tells where the segment before it ends.
 
 use std::cell::RefCell;
 
@@ -39,6 +46,7 @@ impl<D: Disk> Wal<D> {
         }
         let segments = &self.segments[self.position_of(next)..];
         let points = &segments[0].points;
+        // Of an older segment only some locations are in memory. The one before is near enough.
         let offset = match segments {
             [_newest] => self.contents.places[to_usize(next - self.contents.first)].offset,
             _ => points.at[points.before(next)].offset,
@@ -50,8 +58,10 @@ impl<D: Disk> Wal<D> {
     /// Prepares the deletion of all files with entries up to this one. Returns their length, and the entry up to
     /// which a trim deletes them. That is `None` until the next write has ended the last of them.
     pub fn prepare_deletion(&mut self, index: u64) -> (u64, Option<u64>) {
-        // The disk may have space for a segment by now.
+        // The last attempt to make a segment may have found no space. The disk may have some by
+        // now.
         self.is_last_segment &= self.spare_bytes() == 0;
+        // The segment with this entry takes no further write, so that it can be deleted.
         self.seal_after = index;
         let last = self.segments.iter().rposition(|segment| segment.last_before < index);
         let count = last.map_or(0, |last| last + 1);
@@ -99,8 +109,10 @@ impl<D: Disk> Wal<D> {
         let first_index = self.first_index();
         self.requested_trim.take_if(|head| head.index < first_index);
         let head = self.requested_trim.clone()?;
-        let is_spare = |next: &&Segment<D::File>| next.last_before <= head.index;
-        let first = &self.segments[self.segments.iter().skip(1).take_while(is_spare).count()];
+        // A segment can go if the next one was begun at or before the last trimmed entry.
+        let follows_trimmed = |next: &&Segment<D::File>| next.last_before <= head.index;
+        let first =
+            &self.segments[self.segments.iter().skip(1).take_while(follows_trimmed).count()];
         let header = SegmentHeader {
             log_id: self.options.log_id,
             number: first.number,

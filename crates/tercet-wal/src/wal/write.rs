@@ -1,4 +1,14 @@
 //! Plans the next write, and takes its result. `pending.rs` carries it out.
+//!
+//! The changes that wait for a write are *staged*. They become one *frame* in the newest segment
+//! file. Its *descriptors*, which are second copies of its headers, go to the end of that file:
+//!
+//! ```text
+//!  │ header │ frames →        room        ← descriptors │
+//!                    ▲ end                ▲ ids
+//! ```
+//! If the frame does not fit, the write makes a new segment instead. The old one is then *sealed*:
+//! it is marked as complete, and gets a *summary* with the locations of some entries (*points*).
 
 use std::sync::Arc;
 
@@ -115,6 +125,7 @@ impl<D: Disk> Wal<D> {
             return Ok(None);
         } else if self.fits_staged() {
             WriteJob::Frame(self.plan_frame(self.staged_count))
+            // Not all fits. Write the entries that the segment was made for, or that fill it.
         } else if let Some(count) = self.segment_made_for.or_else(|| self.count_that_fills()) {
             WriteJob::Frame(self.plan_frame(count))
         } else {
@@ -188,6 +199,7 @@ impl<D: Disk> Wal<D> {
     /// Returns whether the newest segment has room for what is staged.
     fn fits_staged(&self) -> bool {
         let mut staged = self.staged_entries();
+        // Only a frame without entries may use the last of the reserve, so that the node can vote.
         let reserve = if self.staged_count == 0 {
             GAP
         } else if self.is_last_segment && staged.all(|entry| entry.header.record_count == 0) {
@@ -224,7 +236,8 @@ impl<D: Disk> Wal<D> {
         let newest = self.segments.last().filter(|_| !self.must_seal())?;
         let fits = |frame: &FrameSize| frame.space + VOTES_RESERVE <= newest.room();
         let largest = self.partial_frames().take_while(fits).last()?;
-        (largest.space > newest.bytes / 64).then_some(largest.count)
+        let is_worth_a_sync = largest.space > newest.bytes / 64;
+        is_worth_a_sync.then_some(largest.count)
     }
 
     /// Returns the frame that a new segment is made for.
@@ -325,6 +338,7 @@ impl<D: Disk> Wal<D> {
         is_due.then(|| NextFile { number: self.next_segment(), bytes })
     }
 
+    /// Returns whether the frames of the newest segment exceed `LARGE_FRAME_BYTES` on average.
     fn has_large_frames(&self) -> bool {
         self.segments.last().is_some_and(|newest| {
             let frames = self.next_frame - newest.first_frame;
@@ -332,6 +346,7 @@ impl<D: Disk> Wal<D> {
         })
     }
 
+    /// Returns the size of a segment on a nearly full disk, if its first frame takes `need` bytes.
     pub(super) fn smallest_segment(&self, need: u64) -> u64 {
         self.options.segment_bytes.min(SMALL_SEGMENT_BYTES).max(segment_for(need))
     }
@@ -378,6 +393,7 @@ impl<D: Disk> Wal<D> {
             whole = whole.min(4 * SMALL_SEGMENT_BYTES);
         }
         // A whole segment could take the reserve, without which a full disk cannot be trimmed.
+        // The segment then gets half of the space beyond the reserve, in whole blocks.
         let spare = self.spare_bytes();
         if whole <= spare { whole } else { spare / 2 / BLOCK * BLOCK }
     }
@@ -398,6 +414,7 @@ impl<D: Disk> Wal<D> {
         }
     }
 
+    /// Records that a new segment is durable, and with it the seal or the head that precedes it.
     fn end_segment(&mut self, file: D::File, made: SegmentWrite<D::File>) -> Result<(), WalError> {
         self.is_next_prepared = false;
         self.is_last_segment = false;
