@@ -8,6 +8,9 @@
 //! A batch names its own place in its stream. So cleaning can copy its bytes to any later entry, where they
 //! mean the same. Its records are a list (`list.rs`), or one record batch of Kafka (`kafka/`). The
 //! fields of a transaction may come before them, or a marker in their place (`transaction.rs`).
+//!
+//! The *span* is that place. *Survivors* are the records that a compaction keeps, and all of them
+//! together are the stream's *base*. A *marker* says that a transaction was aborted.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -121,6 +124,7 @@ pub(crate) struct Survivors {
 impl Survivors {
     /// Returns the size that they add to their base.
     pub(crate) fn size(&self) -> u64 {
+        // A batch without their bytes has the length of all other fields.
         let empty = Self { seqs: self.seqs.clone(), bytes: Vec::new(), ..*self };
         let framing =
             EncodedBatch::length_of(&ClientName::ANONYMOUS, &BatchContent::Survivors(empty));
@@ -158,6 +162,7 @@ impl BatchContent<'_> {
         }
     }
 
+    /// Returns the number of bytes that `encode` writes: a tag, its fields, and the records.
     fn length(&self) -> usize {
         match self {
             Self::List(records) => {
@@ -285,6 +290,7 @@ impl<'a> EncodedBatch<'a> {
         ClientName::skip(&mut rest).map(|()| rest)
     }
 
+    /// Returns the encoded records, which follow the client and the fields of a transaction.
     fn record_bytes(&self) -> Option<&'a [u8]> {
         match self.after_client()? {
             [TRANSACTIONAL, rest @ ..] => rest.get(TransactionPart::BYTES..),
@@ -388,6 +394,7 @@ impl<'a> EncodedBatch<'a> {
             && self.fits_transaction()
     }
 
+    /// Returns whether the fields of a transaction or a marker, if it has any, agree with its span.
     fn fits_transaction(&self) -> bool {
         let Some([tag @ (TRANSACTIONAL | MARKER), ..]) = self.after_client() else { return true };
         let fits = |marker: Marker| {
@@ -413,15 +420,18 @@ impl<'a> EncodedBatch<'a> {
 }
 
 impl Embedded<'_> {
+    /// Returns whether its head agrees with its length, and with the span of the batch around it.
     fn fits(&self, span: &Span) -> bool {
         let Self { head, bytes, plain_bytes, records_before, is_imported } = *self;
-        let least = if records_before.is_some() || is_imported { 0 } else { span.count };
+        // Only survivors and imported batches may have fewer records than numbers.
+        let count_min = if records_before.is_some() || is_imported { 0 } else { span.count };
         let follows_gap = is_imported && head.has_offsets() && head.first_seq() > span.first_seq;
         span.stream != DEFAULT_ID
             && head.bytes == bytes.len()
             && (head.first_seq() == span.first_seq || follows_gap)
             && head.next_seq() == span.next_seq()
-            && u32::try_from(head.count).is_ok_and(|count| (least..=span.count).contains(&count))
+            && u32::try_from(head.count)
+                .is_ok_and(|count| (count_min..=span.count).contains(&count))
             && plain_bytes <= PLAIN_BYTES_MAX
             && (head.is_compressed() || plain_bytes == bytes.len() - kafka::HEAD_BYTES)
     }

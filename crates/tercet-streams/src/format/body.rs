@@ -1,11 +1,16 @@
-//! The bodies of the entries of a log that is no longer plain.
+//! The bodies of the three kinds of entries in a log with streams. Before its first such entry, a
+//! log is *plain*: it has only values of `default`, in a shorter encoding.
 //!
 //! ```text
 //!  Catalog    what the plain records before it count for
 //!  Append     receipt │ changes: "create orders as id 4", "trim id 2 before 90" │ batches of new records
 //!  Relocate   "all live batches up to entry 800 have copies"                   │ copies of batches
 //! ```
-//! A [`EntryBody`] only borrows the parts of an entry, and decodes each when it is asked for.
+//! The *receipt* says who asked, and what the answer was. A *batch* has records of one stream, and
+//! is *live* while the stream holds one of them. A Relocate copies live batches, so that old
+//! entries can be trimmed.
+//!
+//! An [`EntryBody`] only borrows the parts of an entry, and decodes each when it is asked for.
 
 use std::collections::BTreeMap;
 
@@ -266,6 +271,7 @@ impl<'a> EntryBody<'a> {
         batch_bytes: usize,
     ) -> Vec<u8> {
         let mut out = Vec::with_capacity(192 + changes.len() + batch_bytes);
+        // The lengths of the receipt and of the changes are filled in below.
         out.put_u64_le(0);
         put_receipt(&mut out);
         let lengths = [out.len() - 8, changes.len()].map(super::list::length);
@@ -308,6 +314,8 @@ impl<'a> EntryBody<'a> {
         self.cleaned.is_some() || Receipt::in_body(self).is_some()
     }
 
+    /// Returns whether it can be decoded, its new records of `default` are exactly those that the
+    /// entry's header counts, and a Relocate speaks only of earlier entries.
     pub(super) fn is_valid(self, entry: &Entry) -> bool {
         let continues =
             |next, EncodedBatch { span, .. }| (span.first_seq == next).then(|| span.next_seq());
@@ -332,7 +340,8 @@ pub fn without_trims(entry: &Entry) -> Option<Vec<u8>> {
     let body =
         EntryBody::of(entry).filter(|body| body.cleaned.is_none() && body.is_valid(entry))?;
     let mut changes = Vec::new();
-    // Only changes of the new base follow a switch, and the restored log has no such base.
+    // A switch ends a compaction: the stream gets the surviving records as its new base. Only
+    // changes of that base follow it, and the restored log has no such base.
     let kept = (body.changes())
         .take_while(|(_, change)| !matches!(change, Change::Pass(PassStep::Switch { .. })))
         .filter(|(_, change)| !matches!(change, Change::Trim(_) | Change::Pass(_)))

@@ -140,7 +140,9 @@ pub(crate) fn put_position(out: &mut Vec<u8>, offset: &Offset) {
 }
 
 pub(crate) fn get_position(rest: &mut &[u8]) -> Option<Offset> {
-    Some(Offset::new(get_number(rest)?, get_text(rest)?, None, true))
+    let leader_epoch = None;
+    let is_of_group = true;
+    Some(Offset::new(get_number(rest)?, get_text(rest)?, leader_epoch, is_of_group))
 }
 
 pub(crate) fn put_settings(out: &mut Vec<u8>, settings: &BTreeMap<String, String>) {

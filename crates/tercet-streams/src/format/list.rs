@@ -1,4 +1,5 @@
-//! The list: Tercet's own encoding of the records in a batch. It has no numbers, and so no holes.
+//! The list: Tercet's own encoding of the records in a batch. It stores no sequence numbers: each
+//! record has the one after that of the record before it. The flags say which fields a record has.
 //!
 //! ```text
 //!  record = flags u8, [ time u64 ], [ value ], [ key ], [ headers ]      each of the last three has its length
@@ -16,6 +17,7 @@ const HAS_TIME: u8 = 8;
 /// The length that stands for an absent value of a header.
 const ABSENT: u32 = u32::MAX;
 
+/// Encodes a length.
 pub(super) fn length(bytes: usize) -> [u8; 4] {
     u32::try_from(bytes).expect("a request is far below 4 GiB").to_le_bytes()
 }
@@ -126,6 +128,7 @@ pub(super) fn get_record<'a>(
     seq: u64,
     time_of_day_ms: u64,
 ) -> Option<RecordRef<'a>> {
+    // `HAS_TIME` is the highest flag. A record with a higher one is malformed.
     let flags = rest.try_get_u8().ok().filter(|flags| *flags < HAS_TIME << 1)?;
     let time_ms =
         if flags & HAS_TIME == 0 { time_of_day_ms } else { rest.try_get_u64_le().ok()? };

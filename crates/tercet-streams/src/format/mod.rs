@@ -12,7 +12,8 @@
 //!          └─────── plain ───────┘            batch: default 4
 //! ```
 //! The first request that a plain entry cannot express *begins the catalog* with an entry of its own. From
-//! then on, records come in *batches*. The functions here read both encodings alike.
+//! then on, records come in *batches*, each for one stream. The functions here read both encodings
+//! alike. The *catalog* is the list of the streams with their state.
 
 mod batch;
 mod body;

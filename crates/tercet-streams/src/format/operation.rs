@@ -5,6 +5,9 @@
 //! ```
 //! Numbers and lengths are varints, and a field that may be absent begins with a byte that says so.
 //! The bytes come from a peer, so the leader still checks their meaning.
+//!
+//! The *reach* says whether the name means one stream or its whole topic. Each `put_` function
+//! appends a field. Its `get_` function takes that from the beginning of `rest`, or returns `None`.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -138,7 +141,7 @@ fn put_action(out: &mut Vec<u8>, action: &Action) {
     }
 }
 
-/// `rest` is the end of `whole`.
+/// Takes an action. `rest` is a part of `whole`, so that records can share its memory.
 fn get_action(rest: &mut &[u8], whole: &Bytes) -> Option<Action> {
     let action = match rest.try_get_u8().ok()? {
         APPEND => Action::Append {

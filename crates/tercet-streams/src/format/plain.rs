@@ -7,6 +7,9 @@
 //! ```
 //! The entry's header has the sequence number of the first value, and their count. So a plain log needs no
 //! index, and its state can be known without reading it. An entry that opens a session has no values.
+//!
+//! The *label* is the name by which a repetition of the request is recognised, such as an
+//! idempotency key or a number in a client's session.
 
 use bytes::{Buf as _, BufMut as _};
 use tercet_wal::Entry;
@@ -63,7 +66,9 @@ pub(crate) struct Plain<'a> {
     pub(crate) time_of_day_ms: u64,
     pub(crate) client: ClientName,
     pub(super) label: &'a [u8],
+    /// The rest of the body after the label.
     pub(super) lengths_and_values: &'a [u8],
+    /// The beginning of that rest: the length of each value.
     lengths: &'a [[u8; 4]],
 }
 

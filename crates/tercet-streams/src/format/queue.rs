@@ -1,5 +1,7 @@
-//! The bytes of a [`QueueAction`], for the digest of a request and for a follower that forwards it. No entry holds
-//! them. They come from a peer, so the leader still checks their meaning.
+//! The bytes of a [`QueueAction`]: one byte for the kind of the action, and then its fields. A
+//! follower forwards an action in this form, and the *digest* of a request (the checksum by which a
+//! repetition is recognised) covers it. No entry holds these bytes. They come from a peer, so the
+//! leader still checks their meaning.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -9,7 +11,7 @@ use bytes::{Buf as _, BufMut as _};
 use super::{get_list, get_range, get_utf8, get_varint, millis, put_list, put_range, put_varint};
 use crate::{Acquisition, Holder, LetterPlace, QueueAction, SettingChanges, Verdict};
 
-/// 0 stands for `None`.
+/// Appends the number plus one, or 0 for `None`.
 fn put_option(out: &mut Vec<u8>, number: Option<u64>) {
     put_varint(out, number.map_or(0, |number| number.saturating_add(1)));
 }
@@ -39,6 +41,7 @@ fn get_changes(rest: &mut &[u8]) -> Option<SettingChanges> {
     get_list(rest, |rest| Some((text(rest)??, text(rest)?)))
 }
 
+/// Appends cursors: for each the id of a stream, and its first record that was never delivered.
 fn put_cursors(out: &mut Vec<u8>, cursors: &[(u64, u64)]) {
     put_list(out, cursors, |out, (id, seq)| {
         [id, seq].into_iter().for_each(|n| put_varint(out, *n));

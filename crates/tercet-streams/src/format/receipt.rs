@@ -20,10 +20,15 @@ const OWN_LABEL: [u8; 9] = [3, 0, 0, 0, 0, 0, 0, 0, 0];
 
 /// Takes a label from the beginning of `rest`.
 pub(super) fn get_label<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    // The first byte is the kind of the label.
     let length = match **rest {
+        // The nonce of a new session, or the record before which a trim removes all.
         [OPEN_SESSION | 3, ..] => 1 + 8,
+        // A session, the number of the request, and the number below which all are answered.
         [1, ..] => 1 + 16 + 8 + 8,
+        // An idempotency key.
         [2, ..] => 2 + get_text(&mut &rest[1..]).filter(|key| (1..=64).contains(&key.len()))?.len(),
+        // A Kafka client: without a name, with a new producer, or with a producer's batch.
         [6, 0, ..] => 2,
         [6, 1, ..] => 2 + 8,
         [6, 2, ..] => 2 + 8 + 2 + 4,
@@ -117,45 +122,47 @@ pub fn digest_of(operations: &[Operation]) -> u32 {
         return values.fold(lengths, crc32c_append);
     }
     let mut digest = 0;
-    let mut small = Vec::with_capacity(64);
+    // The fields of one operation, apart from its records: its stream, what is special to its
+    // action, a tag for the action, and up to three numbers.
+    let mut fields = Vec::with_capacity(64);
     for operation @ Operation { stream, action, .. } in operations {
-        small.clear();
-        put_text(&mut small, stream.as_str());
+        fields.clear();
+        put_text(&mut fields, stream.as_str());
         let limits = |limits: &Retention| [limits.age.map(millis), limits.bytes, limits.records];
         let (tag, numbers) = match action {
             Action::Append { records, .. } => (0, [Some(records.len() as u64), None, None]),
             Action::Produce { batch, .. } => {
-                small.put_u32_le(crc32c::crc32c(batch.as_bytes()));
+                fields.put_u32_le(crc32c::crc32c(batch.as_bytes()));
                 (11, [None; 3])
             }
             Action::Position { consumer, next_seq, note, .. }
             | Action::Commit { group: consumer, next_seq, note, .. } => {
                 // A name that fits into a text has the digest that it has in release 0.2.0.
-                small.put_u8(u8::try_from(consumer.as_str().len()).unwrap_or(0));
-                small.put_slice(consumer.as_str().as_bytes());
-                small.put_slice(note.as_bytes());
+                fields.put_u8(u8::try_from(consumer.as_str().len()).unwrap_or(0));
+                fields.put_slice(consumer.as_str().as_bytes());
+                fields.put_slice(note.as_bytes());
                 (1, [*next_seq, None, None])
             }
             Action::Settings(changes) => {
-                put_changes(&mut small, changes);
+                put_changes(&mut fields, changes);
                 (10, [None; 3])
             }
             Action::CreateWith(retention, changes) => {
-                put_changes(&mut small, changes);
+                put_changes(&mut fields, changes);
                 (12, limits(retention))
             }
             Action::RequireIdle { group, deletes, .. } => {
-                small.put_slice(group.as_str().as_bytes());
+                fields.put_slice(group.as_str().as_bytes());
                 (14, [Some(u64::from(*deletes)), None, None])
             }
             Action::GroupSettings(group, changes) => {
-                put_changes(&mut small, changes);
-                small.put_slice(group.as_str().as_bytes());
+                put_changes(&mut fields, changes);
+                fields.put_slice(group.as_str().as_bytes());
                 (15, [None; 3])
             }
             Action::Queue(queue, action) => {
-                action.encode_for_digest(&mut small);
-                small.put_slice(queue.as_str().as_bytes());
+                action.encode_for_digest(&mut fields);
+                fields.put_slice(queue.as_str().as_bytes());
                 (16, [None; 3])
             }
             // No step of an import has a name: each is safe to repeat.
@@ -168,16 +175,16 @@ pub fn digest_of(operations: &[Operation]) -> u32 {
             Action::Configure(retention) => (6, limits(retention)),
             Action::Delete => (7, [None; 3]),
             Action::Partition { count, create } => {
-                small.put_u32_le(*count);
+                fields.put_u32_le(*count);
                 create.as_ref().map_or((8, [None; 3]), |retention| (9, limits(retention)))
             }
         };
-        small.put_u8(tag);
+        fields.put_u8(tag);
         for number in numbers {
-            small.put_u8(u8::from(number.is_some()));
-            number.into_iter().for_each(|number| small.put_u64_le(number));
+            fields.put_u8(u8::from(number.is_some()));
+            number.into_iter().for_each(|number| fields.put_u64_le(number));
         }
-        digest = crc32c_append(digest, &small);
+        digest = crc32c_append(digest, &fields);
         for record in operation.records() {
             put_record(&mut |piece| digest = crc32c_append(digest, piece), record);
         }

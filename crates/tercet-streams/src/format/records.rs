@@ -1,4 +1,7 @@
 //! The one iterator over the records of a batch, in either encoding. Every reader uses it.
+//!
+//! A batch has its records as Tercet's own *list*, in which their sequence numbers are consecutive,
+//! or in Kafka's encoding, in which each states its offset and some may be missing.
 
 use std::ops::Range;
 
@@ -133,6 +136,8 @@ impl BatchRecords<'_> {
         while self.seqs.start < seq {
             let before = (self.rest, self.count);
             if self.next().is_none_or(|record| record.seq >= seq) {
+                // This record is not to be skipped, or there is none. Put it back, and end the
+                // loop.
                 (self.rest, self.count) = before;
                 self.seqs.start = seq;
             }
@@ -158,6 +163,7 @@ impl<'a> Iterator for BatchRecords<'a> {
             }
             RecordEncoding::Kafka(head) => {
                 let record = kafka::BorrowedRecord::decode(&mut self.rest)?;
+                // Kafka's offsets count from 0, and sequence numbers from 1.
                 let offset = head.first_offset.wrapping_add(record.offset_delta.into());
                 RecordRef {
                     seq: Some(offset.cast_unsigned().wrapping_add(1))

@@ -1,4 +1,10 @@
 //! The fields by which a batch belongs to a transaction, and the marker of an abort.
+//!
+//! An abort appends a *marker* to the streams that the transaction has written to. By it, a reader
+//! knows which records to skip. The index lists the markers of a stream once more, as if they were
+//! a stream of their own, so that the next one is found without reading the records.
+//!
+//! A *span* is the range of sequence numbers that a batch or a marker covers in its stream.
 
 use bytes::BufMut as _;
 
@@ -36,6 +42,7 @@ impl TransactionPart {
         Some(Self { first_seq: get_number(rest)?, stable_seq: get_number(rest)? })
     }
 
+    /// Returns whether a batch with this span can have these fields.
     pub(super) fn fits(self, span: &Span) -> bool {
         span.stream != crate::DEFAULT_ID
             && (1..=span.first_seq).contains(&self.first_seq)
@@ -49,8 +56,9 @@ impl Marker {
         stream | OF_MARKERS
     }
 
-    /// Returns the second row in the index for a marker with this span. It covers the numbers since the previous
-    /// marker, as far as a span can. So a search for any number finds the next marker.
+    /// Returns the span of the second row in the index for a marker with the span `own`. It covers
+    /// the numbers since the previous marker, as far as a span can: after a marker at 4, one at 9
+    /// covers 5 to 9. So a search for any number finds the next marker.
     pub(crate) fn row_for(self, own: Span) -> Span {
         let count = own.next_seq().saturating_sub(self.after_previous);
         let count = u32::try_from(count).unwrap_or(u32::MAX);

@@ -1,5 +1,8 @@
 //! The checkpoint: a copy of the catalog in the file `streams/catalog`. With one as of entry 812, a start
 //! reads the log from entry 813 on. Without one, it reads all that follows the last trim.
+//!
+//! The *catalog* is the state of all streams. The file has the *incarnation* (the id of the node's
+//! directory), the catalog, and a checksum.
 
 use std::io;
 

@@ -3,7 +3,11 @@
 //! ```text
 //!  streams/500-812.index   │ label │ 78 rows, checksum │ 78 rows, checksum │ …
 //! ```
-//! A search bisects the blocks, and verifies each one that it reads. The file never changes, so any thread
+//! A *row* says which entry of the log holds a batch of records. A *block* is a group of rows with
+//! its checksum, and the *label* is the header of the file.
+//!
+//! A search bisects the blocks, and verifies each one that it reads. The file never changes, so any
+//! thread
 //! may read it. docs/internals/data-format.md specifies the bytes.
 
 use std::collections::BTreeMap;
@@ -64,7 +68,8 @@ impl IndexRow {
 /// The header of a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Label {
-    /// The incarnation of the directory. The places of entries differ from one disk to another.
+    /// The incarnation, which is the id of the node's directory. The places of entries differ from
+    /// one disk to another.
     pub(crate) incarnation: u128,
     /// The indexes of the entries whose batches the file lists.
     pub(crate) entries: Range<u64>,
@@ -230,6 +235,7 @@ pub(crate) fn read<F: DiskFile>(file: &F, range: Range<u64>) -> Option<Vec<u8>> 
 #[derive(Debug)]
 pub(crate) struct RowCursor<F> {
     file: Arc<IndexFile<F>>,
+    /// The rows of the current block, and the position of the next one among them.
     rows: Vec<IndexRow>,
     at: usize,
     next_block: u64,
@@ -262,7 +268,9 @@ pub(crate) struct IndexWriter<F> {
     file: F,
     /// The bytes that are not written yet. They end with the rows of the current block.
     buffer: Vec<u8>,
+    /// The offset in the file at which `buffer` belongs.
     written: u64,
+    /// The batch of the last row.
     last: Option<Span>,
 }
 
@@ -289,6 +297,7 @@ impl<F: DiskFile> IndexWriter<F> {
         Ok(())
     }
 
+    /// Appends the checksum of the last `row_count` rows.
     fn end_block(&mut self, row_count: u64) {
         let bytes = usize::try_from(row_count).expect("a block is small") * ROW_BYTES;
         let block = (self.label.row_count - 1) / BLOCK_ROWS;

@@ -3,6 +3,11 @@
 //!
 //! The numbers, times and sizes of a stream's batches only rise, so one binary search serves all bounds. A
 //! batch that was copied has several rows, and the latest wins.
+//!
+//! A *row* says which entry holds a batch. The newest rows are in memory, in *runs*: lists of
+//! batches that continue each other. The older ones are in sorted files. A search has two steps:
+//! each run or file *offers* its first row that reaches the bounds, and the earliest batch wins.
+//! The rows that continue this batch then *extend* the result.
 
 use std::sync::Arc;
 
@@ -17,7 +22,9 @@ pub(crate) struct LookupBounds {
     pub(crate) stream: u64,
     /// The batch has this record or later ones.
     pub(crate) seq: u64,
+    /// Its log time is at least this.
     pub(crate) log_ms: u64,
+    /// The earlier batches of its stream have at least this size together.
     pub(crate) bytes_before: u64,
 }
 
@@ -41,9 +48,11 @@ pub(crate) struct Lookup<F> {
     /// The number of records from `bounds.seq` on for which rows are wanted.
     record_count: u64,
     rows_max: usize,
+    /// The entries before this one are trimmed, so their rows do not count.
     first_index: u64,
     /// The best row so far, and those that continue it.
     rows: Vec<IndexRow>,
+    /// The files that are left to search, the oldest first.
     files: Vec<Arc<IndexFile<F>>>,
 }
 
@@ -53,6 +62,8 @@ impl<F: DiskFile> Lookup<F> {
         self.files.is_empty() || self.has_first()
     }
 
+    /// Returns whether the best row has the record `bounds.seq`, so that no earlier batch can
+    /// match.
     fn has_first(&self) -> bool {
         self.rows.first().is_some_and(|row| row.span.first_seq <= self.bounds.seq)
     }

@@ -7,7 +7,8 @@
 //!            first index                                               catalog index
 //! ```
 //! The *recent* rows are in memory. After about a segment they are *frozen*, and a job writes them to a
-//! sorted file, with a checkpoint of the catalog. Eight neighbours of one level are merged, so that a search
+//! sorted file, with a *checkpoint*: a copy of the catalog as of its last entry, the *catalog
+//! index*. Eight neighbours of one level are merged to a file of the next level, so that a search
 //! asks few files.
 //!
 //! A range that nothing covers is a *gap*: its file was lost or is corrupt, or the catalog came with a head.
@@ -42,9 +43,11 @@ pub(crate) struct IndexTable {
     entries: Range<u64>,
     /// The term of the last entry.
     term: u64,
-    /// The rows of each stream, in runs without gaps. Copies begin runs of their own.
+    /// The rows of each stream, in *runs*: lists of batches that continue each other. The copy of
+    /// an old batch does not continue the newest one, so copies begin runs of their own.
     runs: BTreeMap<u64, Vec<Vec<IndexRow>>>,
     row_count: usize,
+    /// The size of the entries together.
     entry_bytes: u64,
 }
 
@@ -92,8 +95,10 @@ impl IndexTable {
     }
 }
 
+/// The index of all streams of one node.
 #[derive(Debug)]
 pub(crate) struct StreamIndex<F> {
+    /// The id of the node's directory. A file with another id has the places of another disk.
     incarnation: u128,
     /// The files, by their first entry.
     files: Vec<Arc<IndexFile<F>>>,
@@ -135,6 +140,7 @@ impl<F: DiskFile> StreamIndex<F> {
     }
 
     /// Takes the files of the directory that `fits` accepts, and removes all others.
+    /// `restored` is the id that stands for the incarnation in the files of a restore.
     pub(crate) fn open_files<D: Disk<File = F>>(
         &mut self,
         disk: &mut D,
@@ -159,16 +165,16 @@ impl<F: DiskFile> StreamIndex<F> {
 
     /// Adds a file. A file is dropped if another one covers all of its entries.
     fn insert(&mut self, file: IndexFile<F>) {
-        let holds = |a: &Label, b: &Label| {
-            a.entries.start <= b.entries.start && b.entries.end <= a.entries.end
+        let covers = |outer: &Label, inner: &Label| {
+            outer.entries.start <= inner.entries.start && inner.entries.end <= outer.entries.end
         };
         self.files.retain(|old| old.label.entries != file.label.entries);
         self.obsolete.retain(|old| old.label.entries != file.label.entries);
-        if self.files.iter().any(|old| holds(&old.label, &file.label)) {
+        if self.files.iter().any(|old| covers(&old.label, &file.label)) {
             self.obsolete.push(Arc::new(file));
             return;
         }
-        self.obsolete.extend(self.files.extract_if(.., |old| holds(&file.label, &old.label)));
+        self.obsolete.extend(self.files.extract_if(.., |old| covers(&file.label, &old.label)));
         let at =
             self.files.partition_point(|old| old.label.entries.start < file.label.entries.start);
         self.files.insert(at, Arc::new(file));

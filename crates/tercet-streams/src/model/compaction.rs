@@ -1,4 +1,7 @@
 //! The settings by which a stream is compacted. They have Kafka's names, on every protocol.
+//!
+//! A compaction keeps only the latest record of each key. One run of it is a *pass*, and the *tail*
+//! is what was appended since the last pass. A *tombstone* is a record that deletes its key.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -49,7 +52,8 @@ impl Compaction {
             min_lag: time(Self::MIN_LAG, Duration::ZERO),
             max_lag: time("max.compaction.lag.ms", Duration::MAX),
             dirty_ppm,
-            tail_bytes: number("segment.bytes").map_or(TAIL_BYTES_MIN, |it| it.min(TAIL_BYTES_MIN)),
+            tail_bytes: number("segment.bytes")
+                .map_or(TAIL_BYTES_MIN, |bytes| bytes.min(TAIL_BYTES_MIN)),
             tail_age: time("segment.ms", Duration::from_hours(7 * 24)),
         })
     }

@@ -9,8 +9,9 @@ use bytes::Bytes;
 /// The maximum length of the name of a consumer, in bytes. No string of Kafka's protocol is longer.
 pub const CONSUMER_BYTES_MAX: usize = i16::MAX as usize;
 
-/// Returns the `next_seq` that stores an offset of Kafka. A negative one keeps its bits, and so lies above all
-/// positions. Only the lowest has no number of its own, and becomes the next higher one.
+/// Returns the `next_seq` that stores an offset of Kafka: the offset plus one, because sequence
+/// numbers count from 1. A negative offset keeps its bits, and so lies above all positions.
+/// `i64::MIN` would share its number with `i64::MAX`, so it is stored as `i64::MIN + 1`.
 pub const fn seq_of_offset(offset: i64) -> u64 {
     offset.cast_unsigned() + if offset >= 0 || offset == i64::MIN { 1 } else { 0 }
 }

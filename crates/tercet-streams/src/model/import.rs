@@ -1,4 +1,7 @@
 //! The steps by which a topic is copied from another cluster, with the same offsets.
+//!
+//! An import begins, appends *parts* to each partition, and finishes. A *gap* is a range of numbers
+//! for which the source has no records. The copy skips the same numbers.
 
 use crate::format::kafka::ImportedBatch;
 

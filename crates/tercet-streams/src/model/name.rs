@@ -63,7 +63,8 @@ impl Name {
     }
 }
 
-/// Splits off the number of a partition, if it is written in its one way.
+/// Splits off the number of a partition. Each partition has only one name, so `a:0`, `a:01` and
+/// `a:+1` are not split.
 fn split_partition(text: &str) -> (&str, u32) {
     let suffix = text.split_once(':').filter(|(_, digits)| !digits.starts_with(['0', '+']));
     let found = suffix.and_then(|(first, digits)| Some((first, digits.parse().ok()?)));

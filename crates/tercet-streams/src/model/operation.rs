@@ -1,4 +1,8 @@
-//! The operations on a stream, and the description of one.
+//! What a client can ask of a stream, and what it can learn of one.
+//!
+//! A request is a list of [`Operation`]s, of which all happen or none. Each names a stream and an
+//! [`Action`]. A [`StreamInfo`] describes a stream. The *position* of a consumer, or the *offset*
+//! of a Kafka group, is the next record that it reads.
 
 use std::time::Duration;
 
@@ -209,8 +213,10 @@ impl Operation {
 
     /// Returns whether it may move the end of its stream. An import can do that without records.
     pub fn appends(&self) -> bool {
-        self.record_count() > 0
-            || matches!(self.import(), Some(ImportAction::Append(it)) if it.next_seq != it.first_seq)
+        if self.record_count() > 0 {
+            return true;
+        }
+        matches!(self.import(), Some(ImportAction::Append(part)) if part.next_seq != part.first_seq)
     }
 }
 
@@ -280,13 +286,14 @@ impl StreamInfo {
         let Some(CompactionInfo { compacted_seq, base_records, .. }) = self.compaction else {
             return all;
         };
+        // Of the numbers before `compacted_seq`, at most `base_records` still have a record.
         all - compacted_seq.saturating_sub(seq.max(self.first_seq)).saturating_sub(base_records)
     }
 
     /// Returns whether only a [read](crate::RecordPage::records_left) can count the records from there on.
     pub fn needs_read(&self, seq: u64) -> bool {
-        self.compaction.is_some_and(|it| {
-            (it.base_first_seq + 1..it.compacted_seq).contains(&seq.max(self.first_seq))
+        self.compaction.is_some_and(|info| {
+            (info.base_first_seq + 1..info.compacted_seq).contains(&seq.max(self.first_seq))
         })
     }
 }

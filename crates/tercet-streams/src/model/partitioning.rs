@@ -1,4 +1,7 @@
 //! Where a key belongs in a topic with several partitions.
+//!
+//! The hash of a key chooses its partition. A *tombstone* (a record without a value, which deletes
+//! its key) must also reach any other partition that holds a value for that key.
 
 /// Says whether the name in an [`Operation`](super::Operation) means one stream or a whole topic.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -24,6 +27,7 @@ pub struct LiveKey {
 
 /// Returns the partition of a key among so many, as Kafka's Java client chooses it.
 pub fn partition_of(key: &[u8], partitions: u32) -> u32 {
+    // Java's client clears the sign bit of the hash.
     (murmur2(key) & 0x7fff_ffff) % partitions
 }
 

@@ -8,6 +8,9 @@
 //! ```
 //! A job that is held, waiting or dead is *pending*. A queue is a group of the kind
 //! [`Share`](super::GroupKind::Share), and its settings are those of that group.
+//!
+//! A worker holds a job for a limited time, its *lease*. A *dead letter* is the copy of a dead job
+//! in another topic. The *cursor* of a partition is its first record that was never delivered.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -26,6 +29,7 @@ pub const LEASE_MAX: Duration = Duration::from_hours(12);
 pub struct Holder(pub(crate) u64);
 
 impl Holder {
+    /// The lowest bit is 1 for a member, and 0 for a lease. A member has its term in the next 16.
     const TERM_BITS: u64 = (1 << 17) - 1;
 
     /// Returns the holder of one acquisition, which outlives the leader.
@@ -309,7 +313,8 @@ impl QueueSettings {
         let time = |name, default_ms| {
             Duration::from_millis(parsed(settings.get(name)).unwrap_or(default_ms)).min(LEASE_MAX)
         };
-        let is = |name, value| settings.get(name).is_some_and(|it| it.eq_ignore_ascii_case(value));
+        let is =
+            |name, value| settings.get(name).is_some_and(|text| text.eq_ignore_ascii_case(value));
         Self {
             topic: parsed(settings.get(Self::TOPIC)),
             lease: time(Self::LEASE, 30_000),

@@ -1,6 +1,8 @@
-//! The topics for which the settings of a group hold.
+//! The *reach* of a group's settings: the topics to which they apply.
 //!
-//! A client can store settings before their group reads anything. Without a limit:
+//! A client can store settings before their group reads anything. One of them names the topic for
+//! *dead letters*, which are the copies of rejected records. Without a limit, the client b could
+//! read the records of the client a:
 //!
 //! 1. b, which may read only `b.`, sends the dead letters of the group `billing` to `b.loot`.
 //! 2. a's consumer joins `billing`, and rejects a record of `a.jobs`.
@@ -73,6 +75,7 @@ impl<'a> SettingsReach<'a> {
             settings.insert(Self::SETTING.to_owned(), earlier.clone());
         }
         // A queue that was created for a topic never reads another one.
+        // So it needs no reach, and neither does a group that has no other setting.
         if settings.len() == 1 || settings.contains_key(QueueSettings::TOPIC) {
             settings.remove(Self::SETTING);
         }

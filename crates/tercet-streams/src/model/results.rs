@@ -1,5 +1,5 @@
-//! The results that take more than one number. A receipt and the peers know only a list of numbers, and only this
-//! file knows what each place in it means.
+//! The results that take more than one number. The entry of a request stores its answer as a bare
+//! list of numbers, and peers forward that list. Only this file knows what each place in it means.
 
 use std::time::Duration;
 

@@ -6,6 +6,9 @@
 //!  fences   opens                               commits or aborts, in one entry
 //! ```
 //! In version 2 of the protocol (KIP-890) the first batch or offset opens a transaction, and its end raises the epoch.
+//!
+//! An instance is known by its producer id and its *epoch*. To *fence* an instance is to refuse all
+//! its later requests, which a higher epoch does.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,7 +82,7 @@ pub enum TransactionStep {
     Add(ProducerEpoch, ProducerConnection, Vec<Name>),
     /// Adds offsets of a group, which count from the commit on.
     Offsets(ProducerEpoch, ProducerConnection, PendingOffsets),
-    /// Commits the transaction, or else aborts it.
+    /// Commits the transaction if the flag is set, and otherwise aborts it.
     End(ProducerEpoch, ProducerConnection, bool),
     /// Does the same, and makes all requests of this epoch void. The result is the next [`ProducerEpoch`].
     EndEpoch {

@@ -1,4 +1,7 @@
 //! What an entry does, in words, for an operator who looks for the entry with a mistake.
+//!
+//! A [`CatalogReplay`] has followed the log up to the entry before, so it knows the names for the
+//! ids of streams. Each change and each batch in the entry may become a phrase.
 
 use std::ops::Range;
 
@@ -25,12 +28,14 @@ impl CatalogReplay {
     pub fn effects(&self, entry: &Entry, all: bool) -> EntryEffects {
         let body = EntryBody::of(entry);
         let seqs = entry.header.first_seq..entry.header.next_seq();
+        // An entry of a log without streams has no such body. Its header counts its records.
         let plain = (all && body.is_none() && !seqs.is_empty()).then(|| appends("default", seqs));
         let Some(receipt) = Receipt::of(entry).filter(|_| body.is_some() || plain.is_some()) else {
             return EntryEffects::default();
         };
         let body = body.unwrap_or_default();
         let created = body.created();
+        // An internal stream with the survivors of a compaction goes by the name of its owner.
         let name = |id| {
             let known = self
                 .catalog()
@@ -71,7 +76,7 @@ impl CatalogReplay {
                 let old = self.catalog()?.transactions.by_key.get(&key)?.state;
                 let commits = state.phase == TransactionPhase::Committed;
                 let verb = if commits { "commits" } else { "aborts" };
-                // No restore undoes an abort, because it aborts what is open.
+                // Only `all` names it: a restore aborts what is open, so it cannot undo an abort.
                 (old.is_open() && all).then(|| format!("{verb} the transaction of {:?}", key.1))
             }
             Change::Queue(queue, QueueChange::Reset(_)) => {
@@ -104,7 +109,7 @@ impl CatalogReplay {
     }
 }
 
-/// Returns the groups that a leader's sweep removes in an entry.
+/// Returns the groups that an entry removes, as a leader does with those that were idle too long.
 pub fn swept_groups(entry: &Entry) -> Vec<ConsumerName> {
     let removed = |(_, change)| {
         let Change::Consumer(name, rest) = change else { return None };

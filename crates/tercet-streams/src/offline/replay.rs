@@ -2,6 +2,9 @@
 //!
 //! A [`CatalogReplay`] has a catalog as a node does. In the place of an index it only notes which records it has seen.
 //! So it can tell that a backup is whole: if the catalog says `orders 90..131`, all these must have come by.
+//!
+//! The *catalog* is the state of all streams. A log is *plain*, and has none, while it has only
+//! values of `default`. The *head* of a trimmed log has a copy of the catalog as of a later entry.
 
 use std::ops::Range;
 
@@ -35,6 +38,7 @@ impl CatalogReplay {
     pub fn take(&mut self, entry: &Entry) {
         let EntryHeader { index, kind, first_seq, .. } = entry.header;
         self.last_index = index;
+        // The first entry that is not plain begins the catalog.
         if index > 0 && first_seq > 0 && (kind == KIND_CATALOG || EntryBody::of(entry).is_some()) {
             self.catalog.get_or_insert_with(|| Catalog::plain(index - 1, first_seq));
         }
@@ -43,7 +47,9 @@ impl CatalogReplay {
         if let Some(catalog) = self.catalog.as_mut().filter(is_next) {
             self.inconsistent = catalog.apply(entry).err();
         }
-        self.runs.note(entry, 0, |_| true);
+        // Only the numbers of the records matter here, not their sizes.
+        let plain_bytes = 0;
+        self.runs.note(entry, plain_bytes, |_| true);
     }
 
     /// Returns the entry at which a node would stop. The catalog has seen none after it.
@@ -86,7 +92,8 @@ impl CatalogReplay {
         all
     }
 
-    /// Returns the records of named streams that came after an earlier state, and that this one has trimmed.
+    /// Returns the records of named streams that were appended after the state `earlier`, and are
+    /// trimmed already in this one.
     pub fn trimmed_since(&self, earlier: &Self) -> Vec<(Name, Range<u64>)> {
         let gap = |StreamInfo { name, id, first_seq, .. }| {
             let known = earlier.catalog().and_then(|catalog| catalog.get(id));

@@ -1,4 +1,8 @@
-//! The catalog for a log that ends before its head's catalog index, and is all that is left of a cluster.
+//! Makes a catalog for a log that is all that is left of a cluster, and is older than its own head.
+//!
+//! The *head* stands for the trimmed entries, and has a copy of the *catalog*: the state of all
+//! streams as of a later entry, the *catalog index*. Live records of the trimmed entries were
+//! copied to entries up to that one. This log ends before it.
 //!
 //! Such a log lacks the copies of some *old* records, and the newest ones:
 //!
@@ -6,11 +10,15 @@
 //!  the catalog says   orders 1..100
 //!  the log has        orders 1–20, and 61–80       the stream keeps 61..81
 //! ```
-//! Each stream keeps the last unbroken run of the batches that are there. An earlier run may be longer, but the
-//! stream would then reuse the numbers of batches that are still in the log. Without any run, it reuses no number.
-//! A compacted stream keeps its base as far as that joins its tail. Without a base, the records that it was made
-//! of may still be there.
-//! The result is a sound catalog as of the last entry, so the nodes that go on from it need no tolerance.
+//! Each stream keeps its last *run*: the last unbroken series of the batches that are there. An
+//! earlier run may be longer, but the stream would then reuse the numbers of batches that are still
+//! in the log. Without any run, it reuses no number.
+//!
+//! A compacted stream has a *base*, with the survivors of its records before some number (the
+//! *horizon*), and a *tail* with all later ones. It keeps its base as far as that joins its tail.
+//! Without a base, the records that it was made of may still be there.
+//!
+//! The result is a sound catalog as of the last entry, so the nodes need no special case for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -81,6 +89,7 @@ struct KeptBase {
 #[derive(Debug)]
 struct Salvage {
     catalog: Catalog,
+    /// The records that the log has of each stream.
     runs: Runs,
     /// The ids that an uncommitted entry of the log has given to another stream.
     confused: BTreeSet<u64>,
@@ -138,7 +147,7 @@ impl Salvage {
     /// Returns the catalog as of the last entry of the log, and the streams that lose records. `next_seq` is
     /// the next record of `default`, which the headers of the entries fix.
     fn finish(mut self, term: u64, index: u64, next_seq: u64) -> (Catalog, Vec<StreamLoss>) {
-        // A repetition of a lost batch must not pass for written.
+        // Forget the producers: a repetition of a lost batch must not be answered as written.
         self.catalog.producers = Producers::new(self.catalog.version());
         // A recovered cluster begins without members.
         for (name, row) in &self.catalog.consumers.rows.clone() {
@@ -164,6 +173,7 @@ impl Salvage {
         }
         let kept = self.catalog.clone();
         let catalog = &mut self.catalog;
+        // A stream with a confused id has got a new one, which is found by its name.
         catalog.cut_queues(|id| {
             names.get(&id).and_then(|name| kept.id_of(name.as_str())).unwrap_or(id)
         });
@@ -188,21 +198,27 @@ impl Salvage {
         let compacted = stream.compacted();
         let is_confused = self.confused.contains(&id);
         let run = self.runs.last(id);
+        // The batches under a confused id may be another stream's. `default` must end at
+        // `next_seq`.
         let run = run.filter(|run| !is_confused && (id != DEFAULT_ID || run.next_seq == next_seq));
         let base = if is_confused { None } else { self.kept_base(&stream, run, had.start) };
         stream.extent = match (run, base) {
+            // The base is kept, and so is a beginning of the tail.
             (Some(Run { next_seq, bytes_after, .. }), Some(_)) if next_seq > tail.cut.first_seq => {
                 Extent { next_seq, total_bytes: bytes_after.max(tail.cut.dead_bytes), ..tail }
             }
+            // Only the base is kept, so the tail is empty.
             (_, Some(_)) => {
                 Extent { next_seq: tail.cut.first_seq, total_bytes: tail.cut.dead_bytes, ..tail }
             }
             (Some(run), None) => with_run(tail, run, had.start),
+            // Nothing is kept. The stream is empty, and goes on with its next number.
             (None, None) => {
                 let next_seq = if id == DEFAULT_ID { next_seq } else { tail.next_seq };
                 Extent { cut: Cut { first_seq: next_seq, ..tail.end() }, next_seq, ..tail }
             }
         };
+        // Of the internal streams of its compaction, only the kept base stays.
         for owned in compacted.owned() {
             self.catalog.edit(match base {
                 Some(KeptBase { id, extent }) if id == owned => {

@@ -1,5 +1,12 @@
-//! The transactions in a salvaged log. Its catalog is of a later time, so it may count on markers that are lost.
-//! Records whose outcome the log does not show get an open transaction, which the first leader aborts.
+//! Decides what becomes of transactions when `tercet recover` salvages a log that has lost its end.
+//!
+//! An aborted transaction leaves a *marker* in its streams, by which readers skip its records. The
+//! catalog in the log's head is of a later time than the last entry, so it may count on markers
+//! that are lost. Without them, aborted records would look committed.
+//!
+//! A transaction is *undecided* if the log has records of it, and does not show its outcome. It is
+//! opened again, and the first leader aborts it. Within a stream, a transaction is known by the
+//! sequence number of its first record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,8 +32,10 @@ struct SeenTransactions {
     aborted_seq: u64,
 }
 
+/// What the entries so far show of transactions.
 #[derive(Default, Debug)]
 pub(super) struct Undecided {
+    /// By the id of the stream.
     streams: BTreeMap<u64, SeenTransactions>,
     /// The streams and first numbers of the transactions that have begun in the log, and not ended.
     open: BTreeMap<TransactionKey, BTreeSet<(u64, u64)>>,
@@ -58,13 +67,15 @@ impl Undecided {
                 *end = next_seq.max(*end);
             }
             seen.stable_seq = seen.stable_seq.max(part.stable_seq);
+            // Forget the transactions before `stable_seq`.
             seen.written = seen.written.split_off(&seen.stable_seq);
             seen.ended = seen.ended.split_off(&seen.stable_seq);
         }
     }
 
-    /// Gives a stream that was cut down its last marker, and returns the transactions to abort. `later` are
-    /// those of the head's catalog, in which the stream has this id.
+    /// Returns the undecided transactions of a stream that was cut down to what the log has, and
+    /// sets its `aborted_seq` by the last marker that is left. `later` are the transactions of the
+    /// head's catalog, in which the stream has this id.
     pub(super) fn settle(
         &mut self,
         later: &Transactions,
@@ -75,7 +86,9 @@ impl Undecided {
         let seqs = stream.extent.seqs();
         let begun_here: BTreeSet<_> =
             self.open.values().flatten().filter(|(stream, _)| *stream == id).collect();
-        // One that began before the log may have been committed there. Otherwise it has a lost marker, or is open.
+        // A transaction that began before the log may have been committed, although the log does
+        // not show that. It was, unless the catalog knows a lost marker after its first record, or
+        // still has it open.
         let is_committed = |first_seq: u64| {
             !begun_here.contains(&(id, first_seq))
                 && stream.aborted_seq <= seen.aborted_seq.max(first_seq)
@@ -102,7 +115,8 @@ impl Undecided {
     }
 }
 
-/// Adds an open transaction of no generation, which began with this number in the stream with an id.
+/// Adds an open transaction that belongs to no generation of the cluster, so that the first leader
+/// aborts it. It began with `first_seq` in the stream `id`.
 pub(super) fn reopen(catalog: &mut Catalog, id: u64, first_seq: u64) {
     let state = TransactionState {
         holder: ProducerEpoch::new(0, 0),

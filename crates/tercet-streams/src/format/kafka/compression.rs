@@ -35,7 +35,8 @@ pub(super) fn decompress(
     out: &mut Vec<u8>,
     bytes_max: usize,
 ) -> Result<bool, BatchError> {
-    let frame = match codec {
+    // Each of these moves one frame from the input to `out`, and says whether it is portable.
+    let decode_frame = match codec {
         GZIP => gzip,
         SNAPPY => snappy,
         LZ4 => lz4::frame,
@@ -46,11 +47,12 @@ pub(super) fn decompress(
     let mut is_portable = false;
     while !rest.is_empty() {
         let consumed = input.len() - rest.len();
-        // A stored batch has one frame, so this never refuses a read.
+        // Refuse input that is far longer than what it has yielded. This cannot happen at the first
+        // frame, and a stored batch has only one. So it never refuses a read.
         if is_padded(consumed, out.len()) {
             return Err(Padded);
         }
-        is_portable = frame(&mut rest, out, bytes_max)? && consumed == 0;
+        is_portable = decode_frame(&mut rest, out, bytes_max)? && consumed == 0;
         if out.len() > bytes_max {
             return Err(TooLarge);
         }
@@ -102,9 +104,11 @@ pub(super) fn compress(codec: i16, plain: &[u8], out: &mut Vec<u8>) -> io::Resul
 
 fn gzip(rest: &mut &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<bool, BatchError> {
     let room = (bytes_max - out.len()) as u64;
+    // One byte more than the room lets the caller see that the limit is exceeded.
     GzDecoder::new(rest).take(room + 1).read_to_end(out).map(|_| true).map_err(|_| Corrupt)
 }
 
+/// Decodes one bare block of snappy, or a series of blocks in the framing of Java's library.
 fn snappy(rest: &mut &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<bool, BatchError> {
     let mut add = |block: &[u8]| {
         let start = out.len();
@@ -127,7 +131,8 @@ fn snappy(rest: &mut &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<bool,
     Ok(framed.starts_with(XERIAL.1))
 }
 
-/// The library's reader would first fill the window, whose size the client chooses.
+/// Decodes one frame of zstd, by blocks. The library's reader would first fill the window, whose
+/// size the client chooses.
 fn zstd(rest: &mut &[u8], out: &mut Vec<u8>, bytes_max: usize) -> Result<bool, BatchError> {
     let mut decoder = FrameDecoder::new();
     decoder.init(&mut *rest).map_err(|_| Corrupt)?;

@@ -5,8 +5,9 @@
 //!            ·  · │ ·  a   b   ·  │       the batch covers 9 to 12, and compaction has left two records
 //!            ├───── one span ─────┤
 //! ```
-//! The span in the log includes the gap before the batch. So the spans of a stream stay contiguous, and the index,
-//! cleaning and repair need not know of gaps.
+//! A *span* is the range of sequence numbers that a batch takes in the log. A sequence number is an
+//! offset plus one. The span includes the gap before the batch. So the spans of a stream stay
+//! contiguous, and the index, cleaning and repair need not know of gaps.
 
 use std::ops::Range;
 
@@ -129,7 +130,9 @@ impl ImportedBatch {
             Ok(())
         })?;
         let attributes = head.attributes & (CODEC | APPEND_TIME);
+        // The stored batch names no producer, for which Kafka has -1.
         let head = BatchHead { attributes, greatest_ms, producer: (-1, -1, -1), ..head };
+        // The bytes are kept only if no record has to be left out, and none needs a time.
         let is_whole =
             head.first_seq() > from && head.next_seq() - head.first_seq() <= IMPORTED_SEQS_MAX;
         Ok(match is_whole && may_stay && earliest_ms >= 0 {

@@ -24,13 +24,17 @@ pub fn join_batches(out: &mut Vec<u8>, batches: &mut dyn Iterator<Item = &[u8]>)
             head.greatest_ms = head.greatest_ms.max(next.greatest_ms);
         }
         if out.len() > start + first.len() {
+            // Records were added, so the batch needs its new counts, length and checksum.
             head.seal(&mut out[start..]);
         }
     }
 }
 
+/// Returns whether the batch `next` is small, and can become the end of the batch `head`. Neither
+/// may have a compression or a flag, and the offsets and the producer's sequence must continue.
 fn continues(head: &BatchHead, next: &BatchHead) -> bool {
     let (id, epoch, sequence) = head.producer;
+    // A batch without a producer has the id -1, and its sequence does not count records.
     let sequence = if id < 0 { Some(sequence) } else { sequence.checked_add(head.count) };
     // Some clients read the difference of two times as 32 bits.
     let times_ms = head.first_ms..head.first_ms.saturating_add(i32::MAX.into());

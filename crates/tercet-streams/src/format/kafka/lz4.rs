@@ -25,6 +25,7 @@ const RAW: u32 = 1 << 31;
 /// The buffer for a block begins at so many times its length, and grows by that factor.
 const GROWTH: usize = 16;
 
+/// The fields of a frame before its blocks.
 struct Lz4Descriptor {
     is_legacy: bool,
     flags: u8,
@@ -45,6 +46,7 @@ impl Lz4Descriptor {
         let size = rest.try_get_u8().ok()?;
         let content_size =
             if flags & CONTENT_SIZE == 0 { None } else { Some(rest.try_get_u64_le().ok()?) };
+        // The format takes the second byte of the hash of these fields.
         let checksum = XxHash32::oneshot(0, &all[..all.len() - rest.len()]).to_le_bytes()[1];
         let is_valid = magic == MAGIC
             && flags & !(INDEPENDENT | BLOCK_CHECKSUMS | CONTENT_SIZE | CONTENT_CHECKSUM)
@@ -54,13 +56,15 @@ impl Lz4Descriptor {
         is_valid.then(|| Self {
             is_legacy: false,
             flags,
+            // The four sizes stand for 64 KiB, 256 KiB, 1 MiB and 4 MiB.
             block_max: 256 << (size >> 3),
             content_size,
         })
     }
 }
 
-/// Moves one frame from `rest` to `out`, and returns whether it is portable.
+/// Decompresses one frame from `rest` to `out`. Returns whether it is *portable*, which means that
+/// all of Kafka's clients can read it.
 pub(super) fn frame(
     rest: &mut &[u8],
     out: &mut Vec<u8>,
@@ -68,6 +72,7 @@ pub(super) fn frame(
 ) -> Result<bool, BatchError> {
     let Lz4Descriptor { is_legacy, flags, block_max, content_size } =
         Lz4Descriptor::decode(rest).ok_or(Corrupt)?;
+    // Takes the checksum of `bytes` from `rest` and compares it, if the frame has this flag.
     let check = |flag: u8, bytes: &[u8], rest: &mut &[u8]| {
         let matches = flags & flag == 0 || rest.try_get_u32_le() == Ok(XxHash32::oneshot(0, bytes));
         matches.then_some(()).ok_or(Corrupt)

@@ -177,7 +177,8 @@ impl BatchHead {
         if is_padded(sent_bytes, plain.len()) {
             return Err(BatchError::Padded);
         }
-        // Otherwise each read would pay for the empty blocks again.
+        // A batch that its compression has made much longer is not stored as it is, because each
+        // read would pay for its empty blocks again.
         let is_dense = sent_bytes <= plain.len() + plain.len() / 8 + FRAME_BYTES;
         Ok((plain, is_portable && is_dense))
     }
@@ -269,6 +270,7 @@ fn get_raw_header<'a>(rest: &mut &'a [u8]) -> Option<(&'a [u8], Option<&'a [u8]>
     Some((get_bytes(rest)??, get_bytes(rest)?))
 }
 
+/// Takes a varint of up to so many bits, in which 0, 1, 2, 3, … stand for 0, -1, 1, -2, …
 #[inline]
 fn get_zigzag(rest: &mut &[u8], bits: u32) -> Option<i64> {
     let mut zigzag = 0_u64;

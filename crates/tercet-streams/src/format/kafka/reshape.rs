@@ -37,11 +37,12 @@ impl Reshaping {
     pub fn apply(&self, batch: &Bytes, from: u64) -> Result<Option<Bytes>, ImportError> {
         let head = head_of(batch)?;
         let (plain, _) = head.unpack_imported(batch, self.plain_bytes_max)?;
-        let mut has_foreign_names = false;
+        let mut has_non_utf8_names = false;
         head.check_each(&plain, |record| {
             let offset = head.offset_of(record);
+            // A checked record has no `content_bytes` only if the name of a header is not UTF-8.
             if offset >= from && record.content_bytes().is_none() {
-                has_foreign_names = true;
+                has_non_utf8_names = true;
                 if !self.replaces_header_names {
                     return Err(ImportError::HeaderName(offset));
                 }
@@ -49,7 +50,7 @@ impl Reshaping {
             Ok(())
         })?;
         let is_large = head.count > 1 && plain.len().max(batch.len()) > self.batch_bytes_max;
-        Ok((is_large || has_foreign_names).then(|| self.cut(&head, &plain, from)))
+        Ok((is_large || has_non_utf8_names).then(|| self.cut(&head, &plain, from)))
     }
 
     /// Encodes checked records as pieces.
@@ -58,6 +59,7 @@ impl Reshaping {
         let attributes = head.attributes & (CODEC | APPEND_TIME);
         let all = std::iter::from_fn(|| BorrowedRecord::decode(&mut plain));
         let mut records = all.skip_while(|record| head.offset_of(record) < from).peekable();
+        // A sequence number is an offset plus one.
         let mut first_seq = head.first_seq().max(from + 1);
         let mut pieces = Vec::new();
         while let Some(first) = records.next() {
@@ -76,6 +78,7 @@ impl Reshaping {
     }
 }
 
+/// Adds a record of the batch `head`. Bytes that are not UTF-8 in a header's name become U+FFFD.
 fn push(
     writer: &mut BatchWriter,
     out: &mut Vec<u8>,

@@ -1,4 +1,6 @@
-//! The batch of a producer. Consumers get its bytes as they are, so each record is checked first.
+//! A record batch as a Kafka producer has sent it. Consumers get its bytes as they are, so
+//! [`RecordBatch::check`] first decodes each record, and notes what the leader must know of them:
+//! their sizes, times and keys. *Plain* means here: without compression.
 
 use std::sync::Arc;
 
@@ -84,7 +86,7 @@ impl RecordBatch {
         if head.last_delta != head.count - 1 {
             return Err(BatchError::Malformed);
         }
-        let (plain, may_stay) = head.unpack(&bytes, plain_bytes_max)?;
+        let (plain, is_storable) = head.unpack(&bytes, plain_bytes_max)?;
         let mut batch = Self {
             bytes,
             head,
@@ -119,13 +121,14 @@ impl RecordBatch {
             let keyless = records.clone().filter(|(_, record)| record.key.is_none());
             batch.keyless = keyless.take(KEYLESS_MAX).map(|(at, _)| at).collect();
         }
-        let stays_compressed = may_stay_compressed && may_stay && batch.has_times();
+        let stays_compressed = may_stay_compressed && is_storable && batch.has_times();
         if !is_numbered {
             let mut bytes = Vec::with_capacity(HEAD_BYTES + plain.len());
             let mut writer = BatchWriter::begin(&mut bytes, 1);
             for (at, BorrowedRecord { delta_ms, key, value, headers, .. }) in records {
-                let place = (1 + u64::from(at.cast_unsigned()), head.first_ms + delta_ms);
-                writer.push(&mut bytes, place, [key, value], HeaderBytes::Kafka(headers));
+                // The writer takes sequence numbers, which count from 1.
+                let seq_and_time = (1 + u64::from(at.cast_unsigned()), head.first_ms + delta_ms);
+                writer.push(&mut bytes, seq_and_time, [key, value], HeaderBytes::Kafka(headers));
             }
             writer.end(&mut bytes, 1 + batch.count() as u64, 0);
             batch.rewrite(bytes);
@@ -173,7 +176,8 @@ impl RecordBatch {
             );
         }
         writer.end(&mut bytes, 1 + records.len() as u64, if is_compressed { GZIP } else { 0 });
-        Self::check(bytes.into(), usize::MAX / 2, true).expect("it was just encoded")
+        let may_stay_compressed = true;
+        Self::check(bytes.into(), usize::MAX / 2, may_stay_compressed).expect("it was just encoded")
     }
 
     /// Returns the number of records.
@@ -231,6 +235,8 @@ impl RecordBatch {
             greatest_ms: append_ms.map_or(self.times_ms.1, u64::cast_signed),
             ..sent
         };
+        // The checksum does not cover the first offset. `place` keeps it, and `seal` computes it
+        // anew.
         if stored == sent {
             stored.place(&mut out[start..]);
         } else {

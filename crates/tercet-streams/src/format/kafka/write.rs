@@ -1,4 +1,7 @@
-//! Encodes records as a record batch. Their numbers rise, and may have holes.
+//! Encodes records as a record batch of Kafka. Their sequence numbers rise, and may have holes.
+//!
+//! `begin` leaves room for the head of the batch, `push` appends a record, and `end` fills the head
+//! in. A record stores its offset and its time as differences from the first ones of the batch.
 
 use super::{BatchHead, HEAD_BYTES, length};
 
@@ -50,6 +53,7 @@ impl BatchWriter {
         let numbers =
             varint_bytes(delta_ms) + varint_bytes(offset_delta) + varint_bytes(header_count);
         put_varint(out, length(1 + numbers + size_of(key) + size_of(value) + header_bytes).into());
+        // The attributes of a record, which Kafka does not use.
         out.push(0);
         put_varint(out, delta_ms);
         put_varint(out, offset_delta);
@@ -83,6 +87,7 @@ impl BatchWriter {
             last_delta: self.delta_of(next_seq - 1),
             first_ms: self.first_ms,
             greatest_ms: self.greatest_ms.cast_signed(),
+            // It has no producer.
             producer: (-1, -1, -1),
             count: self.count,
         };
@@ -91,6 +96,7 @@ impl BatchWriter {
     }
 }
 
+/// Maps 0, -1, 1, -2, … to 0, 1, 2, 3, …, so that a small negative number has a short varint.
 const fn zigzag(value: i64) -> u64 {
     ((value << 1) ^ (value >> 63)).cast_unsigned()
 }
