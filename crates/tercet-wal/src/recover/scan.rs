@@ -11,7 +11,7 @@
 //!                     ▲ end                                     ▲ ids       after frame 1
 //! ```
 //! If a part has neither copy, its slot is empty, and no later frame follows, then a crash has
-//! interrupted the write: the frame is *torn*. Any other loss of both copies is corruption.
+//! interrupted the write: the frame is *torn*. Two damaged copies are corruption.
 
 use std::ops::Range;
 

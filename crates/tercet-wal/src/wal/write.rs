@@ -125,8 +125,8 @@ impl<D: Disk> Wal<D> {
             return Ok(None);
         } else if self.fits_staged() {
             WriteJob::Frame(self.plan_frame(self.staged_count))
-            // Not all fits. Write the entries that the segment was made for, or that fill it.
         } else if let Some(count) = self.segment_made_for.or_else(|| self.count_that_fills()) {
+            // Not all fits. Write the entries that the segment was made for, or that fill it.
             WriteJob::Frame(self.plan_frame(count))
         } else {
             self.segment_made_for = Some(self.first_frame().count).filter(|count| *count > 0);
