@@ -1,4 +1,8 @@
 //! The content of an entry, as the core needs it and as people read it.
+//!
+//! An entry's header has a byte for its *kind*. The core needs only to know whether the entry
+//! changes the members (`kind_of`). Tools get all of it, as a `LoggedEntry`. A follower checks the
+//! entries of each message here before they get into its log (`metas_match`).
 
 use bytes::Bytes;
 use tercet_raft::{
@@ -54,8 +58,8 @@ pub enum LoggedContent {
     },
     /// The revocation of a client's name.
     Revoke,
-    /// Changes of streams, or copies of their records, without new records of `default`. It has the names
-    /// of the streams that get records, each with their number.
+    /// Changes of streams, or copies of their records, without new records of `default`. It has the
+    /// names of the streams that get records, each with their number.
     Streams(Vec<(String, u64)>),
     /// Unknown, because the bytes are corrupt and have not been fetched from a peer yet.
     Damaged,
@@ -97,15 +101,16 @@ impl MemberChange {
 /// Checks that this program knows what an entry means.
 ///
 /// # Errors
-/// Returns [`Unsupported`] for another kind, a flag, or a change of the members that cannot be read.
+/// Returns [`Unsupported`] for another kind, a flag, or a change of the members that cannot be
+/// read.
 pub fn check_known(entry: &Entry) -> Result<(), Unsupported> {
     let EntryHeader { index, kind, flags, .. } = entry.header;
     let is_known = flags == 0 && (kind == KIND_NOOP || kind_of(entry) != EntryKind::Noop);
     if is_known { Ok(()) } else { Err(Unsupported::Entry { index, kind }) }
 }
 
-/// Returns the kind of an entry. A node handles no entry that fails [`check_known`], so the no-op that
-/// stands for it here never reaches the core.
+/// Returns the kind of an entry. A node handles no entry that fails [`check_known`], so the no-op
+/// that stands for it here never reaches the core.
 pub(crate) fn kind_of(entry: &Entry) -> EntryKind {
     match (entry.header.kind, entry.body()) {
         (KIND_READMIT, [slot, rest @ ..]) => {
@@ -148,7 +153,8 @@ pub(crate) fn member_body(kind: EntryKind, address: &str) -> Vec<u8> {
     [&head, address.as_bytes()].concat()
 }
 
-/// `appends` finds the records of named streams in the entry, which takes the catalog.
+/// Decodes an entry for people. `appends` returns the named streams to which the entry appends.
+/// The caller supplies it, because that takes the catalog.
 pub(crate) fn logged_entry(
     entry: &Entry,
     appends: impl FnOnce() -> Vec<(String, u64)>,
@@ -228,6 +234,7 @@ pub(crate) fn metas_match(envelope: &Envelope, entries: &[Entry]) -> bool {
     }
 }
 
+/// Returns whether an entry's time is possible, and its body can be decoded as its kind says.
 pub(crate) fn can_be_applied(entry: &Entry) -> bool {
     if entry.header.time_ms > LogClock::MS_MAX {
         return false;

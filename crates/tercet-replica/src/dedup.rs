@@ -4,6 +4,9 @@
 //! entry of a request, the leader does not append the request again, but waits for that entry. So
 //! no log holds a remembered request twice, whichever node leads.
 //!
+//! A request is named by a *key* that a user chose, or by its number in a *session*. With each
+//! request of a session, the client says which answers it has, and the table drops those requests.
+//!
 //! Each client has its own sessions and keys, so that no client can use or block those of another.
 //!
 //! All times in this file are log time, which passes only while a node runs. A session is forgotten
@@ -64,6 +67,7 @@ impl RequestRecord {
         operations.is_empty() || has_its_records && self.digest == digest_of(operations)
     }
 
+    /// Returns the approximate memory that `more` takes, in bytes.
     fn more_bytes(&self) -> usize {
         self.more.as_ref().map_or(0, |more| 32 + 8 * more.len())
     }
@@ -80,8 +84,8 @@ pub(crate) struct LoggedRequest {
 impl LoggedRequest {
     /// Returns the request that an entry holds, or `None` if it holds none.
     pub(crate) fn of(entry: &Entry) -> Option<Self> {
-        let (receipt, EntryHeader { index, first_seq, time_ms, .. }) =
-            (Receipt::of(entry)?, entry.header);
+        let receipt = Receipt::of(entry)?;
+        let EntryHeader { index, first_seq, time_ms, .. } = entry.header;
         let mut results = receipt.results();
         let first_seq = results.next().unwrap_or(first_seq);
         let more = (results.len() > 0).then(|| results.collect());
@@ -127,7 +131,8 @@ impl DedupTable {
     ) -> LookupResult {
         let none = ClientRequests::default();
         let own = self.clients.get(client).unwrap_or(&none);
-        // Only a new entry makes the table forget. So a full table takes one when a sweep is due.
+        // The table forgets idle sessions and old keys (a *sweep*) only when an entry is added. So
+        // when a sweep is due, even a full table admits a request.
         if now_ms >= self.sweep_at_ms {
             return own.find(id, usize::MAX);
         }
@@ -136,7 +141,8 @@ impl DedupTable {
             return own.find(id, left);
         }
         let found = own.find(id, left / 2);
-        // The minimum counts once for a name, however many sessions it has.
+        // Each session may exceed the limit with its first requests. A named client gets that
+        // allowance only once, however many sessions it has.
         let is_full = own.request_count >= SESSION_REQUESTS_MIN && own.bytes() >= left / 2;
         if is_full && found == LookupResult::New { LookupResult::Full } else { found }
     }
@@ -165,7 +171,7 @@ impl DedupTable {
         if time_ms >= self.sweep_at_ms {
             self.sweep_at_ms = time_ms + SWEEP_MS;
             self.clients.values_mut().for_each(|requests| requests.sweep(time_ms));
-            self.count();
+            self.recount();
         }
     }
 
@@ -174,7 +180,7 @@ impl DedupTable {
         self.clients.values_mut().for_each(|requests| requests.truncate(from));
         // The entries that replace them may have earlier log times.
         self.sweep_at_ms = 0;
-        self.count();
+        self.recount();
     }
 
     /// Adds the requests of another table that this one lacks.
@@ -182,11 +188,11 @@ impl DedupTable {
         for (client, theirs) in other.clients {
             self.clients.entry(client).or_default().merge(theirs);
         }
-        self.count();
+        self.recount();
     }
 
     /// Calculates the total again, and forgets the clients of which nothing is left.
-    fn count(&mut self) {
+    fn recount(&mut self) {
         self.clients.retain(|_, requests| requests.bytes() > 0);
         self.bytes = self.clients.values().map(ClientRequests::bytes).sum();
     }
@@ -220,7 +226,8 @@ struct ClientRequests {
 struct Session {
     /// The number below which the client has the answers to all requests.
     answered_below: u64,
-    /// The first number that the table has seen, if it has not seen the entry that opened the session.
+    /// The first number that the table has seen, if it has not seen the entry that opened the
+    /// session.
     seen_from: u64,
     /// The other requests with their numbers, in ascending order.
     requests: VecDeque<(u64, RequestRecord)>,
@@ -285,8 +292,9 @@ impl ClientRequests {
         match id {
             RequestId::OpenSession { nonce } => {
                 let used_ms = record.time_ms;
+                // The numbers of a session begin at 1.
                 let session = Session { answered_below: 1, used_ms, ..Session::default() };
-                // An entry that was corrupt comes after later ones of its session.
+                // The session exists already if this entry was corrupt, and is repaired only now.
                 self.sessions
                     .entry(session_id(*nonce, record.index))
                     .or_insert(session)
@@ -356,7 +364,7 @@ impl ClientRequests {
     fn sweep(&mut self, now_ms: u64) {
         self.forget_keys(now_ms);
         self.sessions.retain(|_, session| session.used_ms.saturating_add(KEPT_MS) >= now_ms);
-        self.count();
+        self.recount();
     }
 
     /// Removes the requests whose entries are truncated from the log: those from `from` on.
@@ -368,7 +376,7 @@ impl ClientRequests {
         }
         self.keys_by_age.retain(|(_, key)| is_kept(&self.keys[key]));
         self.keys.retain(|_, record| is_kept(record));
-        self.count();
+        self.recount();
     }
 
     /// Adds the requests of another table that this one lacks.
@@ -390,11 +398,11 @@ impl ClientRequests {
         for (key, record) in other.keys {
             self.insert(&RequestId::Key(key), record);
         }
-        self.count();
+        self.recount();
     }
 
     /// Calculates the two totals again.
-    fn count(&mut self) {
+    fn recount(&mut self) {
         self.request_count = self.sessions.values().map(|session| session.requests.len()).sum();
         let numbered = self.sessions.values().flat_map(|session| &session.requests);
         self.extra_bytes =
@@ -477,12 +485,14 @@ impl Checkpoint {
         if disk.open(FILE)?.is_some() { disk.remove(FILE) } else { Ok(()) }
     }
 
-    /// Verifies the checksum, and takes the index and the term from `rest`. The table of the result is empty.
+    /// Verifies the checksum, and takes the index and the term from `rest`. The table of the result
+    /// is empty.
     pub(crate) fn decode_position(rest: &mut &[u8]) -> Option<Self> {
         if rest.try_get_u32_le().ok()? != crc32c::crc32c(rest) {
             return None;
         }
-        let (index, term) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
+        let index = rest.try_get_u64_le().ok()?;
+        let term = rest.try_get_u64_le().ok()?;
         Some(Self { index, term, table: DedupTable::default() })
     }
 
@@ -494,7 +504,7 @@ impl Checkpoint {
             let client = ClientName::decode_named(rest)?;
             table.clients.insert(client, ClientRequests::decode(rest)?);
         }
-        table.count();
+        table.recount();
         Some(Self { index, term, table })
     }
 }
@@ -534,6 +544,7 @@ impl RequestRecord {
 impl DedupTable {
     /// Returns a [`Checkpoint`] for the log up to `index`, an entry of `term`.
     pub(crate) fn encode(&self, index: u64, term: u64) -> Vec<u8> {
+        // The checksum takes the place of these four bytes at the end.
         let mut out = vec![0; 4];
         out.put_u64_le(index);
         out.put_u64_le(term);
@@ -565,7 +576,8 @@ impl ClientRequests {
                 record.encode(out);
             }
         }
-        // One scan and a sort take much less of the driver's time than a lookup for each of `keys_by_age`.
+        // One scan and a sort take much less of the driver's time than a lookup for each of
+        // `keys_by_age`.
         let mut keys = Vec::from_iter(self.keys.iter().filter(|(_, record)| is_kept(record)));
         keys.sort_by_cached_key(|(_, record)| (record.time_ms, record.index));
         out.put_u64_le(keys.len() as u64);
@@ -598,7 +610,7 @@ impl ClientRequests {
             table.keys_by_age.push_back((record.time_ms, Arc::clone(&key)));
             table.keys.insert(key, record);
         }
-        table.count();
+        table.recount();
         Some(table)
     }
 }

@@ -126,10 +126,12 @@ pub enum OpenError {
     },
 }
 
+/// Returns a function that adds the failed operation to an error of the file system.
 pub(crate) fn io(op: &'static str) -> impl FnOnce(std::io::Error) -> OpenError {
     move |source| OpenError::Io { op, source }
 }
 
+/// Decides whether an error of the log means that the node rejoins, or that it stops.
 pub(crate) fn fatal(error: WalError) -> Fatal {
     match error {
         WalError::Lost { .. }
@@ -144,6 +146,7 @@ pub(crate) fn fatal(error: WalError) -> Fatal {
     }
 }
 
+/// Converts an error with which a running process failed to open its log.
 pub(crate) fn open_failed(error: OpenError) -> Fatal {
     if let OpenError::Unsupported(what) = error {
         return Fatal::Unsupported(what);

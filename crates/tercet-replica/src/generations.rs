@@ -1,6 +1,9 @@
-//! How a member deals with other generations of its cluster: with a survivor that wants to begin a
-//! later one, and with peers that belong to another generation than this node (docs/internals/rejoin.md,
-//! "When more than a minority is lost").
+//! How a member deals with other generations of its cluster.
+//!
+//! A *generation* is the life of a cluster between two recoveries. When too many nodes are lost, an
+//! operator lets the next one begin from the log of one node, the *survivor*. That node asks the
+//! others, in numbered *rounds*, whether they give up their logs (docs/internals/rejoin.md, "When
+//! more than a minority is lost").
 //!
 //! A member gives up its log in two cases only: all nodes, including this one, agree that its
 //! generation ends; or a majority has a leader in a later generation.
@@ -68,17 +71,18 @@ impl OtherGenerations {
     ) -> Consent {
         // A quarantined node does not count as proof that the cluster works: the leader that it
         // hears may have no majority.
-        let waits = if core.is_in_touch && own.state == IdentityState::Voter {
+        let not_agreed = if core.is_in_touch && own.state == IdentityState::Voter {
             Consent::Lives
         } else {
             Consent::Waits
         };
         let Some(generation) = begins.filter(|begins| own.generation.is_followed_by(begins)) else {
-            return waits;
+            return not_agreed;
         };
         // This member may vote for itself while it waits, because it campaigns when it hears no
         // leader.
         let votes_for_itself = core.hard_state.vote == Some(own.node);
+        // The wait goes on from the last question only if nothing has happened since.
         let before = self.asked.take().filter(|asked| {
             (asked.by, asked.generation) == (by, generation)
                 && !core.is_in_touch
@@ -86,13 +90,14 @@ impl OtherGenerations {
         });
         let leaderless_since = before.map_or(now, |asked| asked.leaderless_since);
         let consent = if core.is_in_touch || now.since(leaderless_since) < patience {
-            waits
+            not_agreed
         } else if core.ahead > 0 {
             Consent::Ahead { entries: core.ahead }
         } else {
             Consent::Agrees
         };
-        let (at, hard_state) = (now, core.hard_state);
+        let at = now;
+        let hard_state = core.hard_state;
         self.asked =
             Some(Asked { by, generation, at, round, leaderless_since, hard_state, consent });
         consent

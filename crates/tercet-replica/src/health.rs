@@ -1,6 +1,9 @@
 //! Detection of a disk that has become slow. A disk that fails stops the node. But a disk that is
 //! only slow would delay the whole cluster if its node leads, and Raft itself does nothing about
 //! that.
+//!
+//! A sync is slow if it takes ten times the median of the latest syncs. The disk is slow when all
+//! its syncs have been slow for two seconds. One fast sync ends that.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -34,11 +37,16 @@ pub struct SlowDisk {
 /// The latest syncs of a node's disk, and whether they show that it has become slow.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DiskHealth {
+    /// The durations of the latest syncs, the oldest first.
     latest: VecDeque<Duration>,
+    /// The number of syncs since `median` was computed.
     since_median: usize,
     median: Option<Duration>,
+    /// When the unbroken series of slow syncs began, if the latest sync was slow.
     slow_since: Option<Time>,
+    /// The verdict, while the disk counts as slow.
     slow: Option<SlowDisk>,
+    /// When this node last transferred leadership because of its disk.
     handed_over_at: Option<Time>,
 }
 

@@ -14,8 +14,8 @@ use crate::content::KIND_NOOP;
 /// leader continues from there. So a wrong time of day cannot make the log forget a request too
 /// early or too late. Log time is paused while no node runs.
 ///
-/// Log time must never run faster than real time. So a follower takes the time of each new entry, even if its
-/// own clock is ahead. Otherwise:
+/// Log time must never run faster than real time. So a follower takes the time of each new entry,
+/// even if its own clock is ahead. Otherwise:
 /// 1. n2 and n3 are down for a day, which only n1 counts.
 /// 2. n2 leads, and appends a record.
 /// 3. n1 leads. The record is a day old at once, and retention deletes it.
@@ -31,7 +31,8 @@ pub(crate) struct LogClock {
 }
 
 impl LogClock {
-    /// No log reaches this time. A later one is refused when it arrives, so that sums cannot overflow.
+    /// No log reaches this time. A later one is refused when it arrives, so that sums cannot
+    /// overflow.
     pub(crate) const MS_MAX: u64 = u64::MAX / 4;
 
     /// Returns the clock of an empty log.
@@ -46,10 +47,13 @@ impl LogClock {
 
     /// Continues from the log time of an entry that was made before `now`.
     pub(crate) const fn set(&mut self, ms: u64, now: Time) {
-        (self.ms, self.at, self.logged_ms) = (ms, now, ms);
+        self.ms = ms;
+        self.at = now;
+        self.logged_ms = ms;
     }
 
-    /// Records a new last entry that this clock has stamped. To set it would lose a part of a millisecond.
+    /// Records a new last entry whose time came from this clock. The clock is not set to that time,
+    /// because it would lose a part of a millisecond with each entry.
     pub(crate) const fn note_own(&mut self, entry: &EntryHeader) {
         self.logged_ms = entry.time_ms;
         if entry.kind != KIND_NOOP {
@@ -63,7 +67,8 @@ impl LogClock {
         self.note_own(entry);
     }
 
-    /// Catches up with an entry that was corrupt at the start, unless that would age a later one.
+    /// Moves the clock forward to the time of a repaired entry, which the start could not read. It
+    /// does not if a later entry holds something that expires, because that would age at once.
     pub(crate) fn note_repaired(&mut self, entry: &EntryHeader, now: Time) {
         if entry.index > self.last_aging && entry.time_ms > self.read(now) {
             self.follow(entry, now);

@@ -25,14 +25,18 @@ use crate::content::{KIND_TRIM, slot_state, slot_state_number};
 use crate::dedup::Checkpoint;
 use crate::log_clock::LogClock;
 
-/// A head of this size is decoded in a few milliseconds. The largest one takes longer than an election timeout.
+/// A head of this size is decoded in a few milliseconds. The largest one takes longer than an
+/// election timeout.
 const SMALL_BYTES: usize = 128 << 10;
+/// The bytes that precede a catalog. A head without one begins with a sequence number, never 0.
+const CATALOG_MARK: [u8; 8] = [0; 8];
 
 /// The tables of a head that a node has already, and need not decode.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KnownTables {
     /// The index of its own catalog, or 0.
     pub(crate) catalog: u64,
+    /// Whether the node has a complete table of requests.
     pub(crate) requests: bool,
 }
 
@@ -55,8 +59,8 @@ pub(crate) struct LogHead {
     pub(crate) revoked: Vec<ClientName>,
     /// The last entry that goes, and the requests up to there.
     pub(crate) requests: Checkpoint,
-    /// The catalog as of a later entry. Each of its records has a batch between that one and those that go.
-    /// [`Self::unless_seen`] may leave it out.
+    /// The catalog of streams, as of a later entry than the last one that goes. The entries between
+    /// those two hold all of its records. [`Self::unless_seen`] may leave it out.
     pub(crate) catalog: Option<Catalog>,
     /// The first record of `default` in that catalog, if the head has one.
     pub(crate) catalog_first_seq: Option<u64>,
@@ -76,7 +80,7 @@ impl LogHead {
     /// Returns the body of a head with a catalog in the place of the one that it has, if any.
     pub(crate) fn with_catalog(mut body: &[u8], catalog: &Catalog) -> Vec<u8> {
         Self::take_catalog(&mut body).expect("the head was checked");
-        let mut out = vec![0; 8];
+        let mut out = CATALOG_MARK.to_vec();
         catalog.encode(&mut out);
         assert!(Self::take_catalog(&mut &out[..]).is_some(), "every node can decode the catalog");
         out.put_slice(body);
@@ -85,7 +89,7 @@ impl LogHead {
 
     /// Takes the catalog from the beginning of a body. The outer `None` means that it is not valid.
     fn take_catalog(rest: &mut &[u8]) -> Option<Option<Catalog>> {
-        let Some(after) = rest.strip_prefix(&[0; 8]) else { return Some(None) };
+        let Some(after) = rest.strip_prefix(&CATALOG_MARK) else { return Some(None) };
         *rest = after;
         Catalog::decode(rest).map(Some)
     }
@@ -129,12 +133,14 @@ impl LogHead {
         Self::unless_seen(entry, KnownTables::NOTHING)
     }
 
-    /// Decodes a head that was checked before, without its requests, and perhaps without its catalog.
+    /// Decodes a head that was checked before, without its requests, and perhaps without its
+    /// catalog.
     pub(crate) fn outline(entry: &Entry) -> Option<Self> {
         Self::unless_seen(entry, KnownTables { catalog: u64::MAX, requests: true })
     }
 
-    /// Checks a head as far as the driver has time for. The leader has decoded the whole catalog of a large one.
+    /// Checks a head as far as the driver has time for. The leader has decoded the whole catalog of
+    /// a large one.
     pub(crate) fn check_quickly(entry: &Entry) -> Option<Self> {
         if entry.frame.len() <= SMALL_BYTES { Self::of(entry) } else { Self::outline(entry) }
     }
@@ -145,17 +151,21 @@ impl LogHead {
             return None;
         }
         let rest = &mut entry.body();
-        let skipped = rest.strip_prefix(&[0; 8]).and_then(|mut after| {
+        // A catalog that is no newer than the caller's is skipped, apart from the first record of
+        // `default`.
+        let skipped = rest.strip_prefix(&CATALOG_MARK).and_then(|mut after| {
             let (_, first_seq) = Catalog::skip(&mut after)
                 .filter(|(index, _)| (1..=seen.catalog).contains(index))?;
             *rest = after;
             Some(first_seq)
         });
         let catalog = if skipped.is_some() { None } else { Self::take_catalog(rest)? };
-        let catalog_first_seq = skipped.or(catalog.as_ref().map(|it| it.default_seqs().start));
+        let catalog_first_seq =
+            skipped.or(catalog.as_ref().map(|catalog| catalog.default_seqs().start));
         let next_seq = rest.try_get_u64_le().ok()?;
         let time_ms = rest.try_get_u64_le().ok().filter(|ms| *ms <= LogClock::MS_MAX)?;
-        let (mut table, mut addresses) = (Table::default(), BTreeMap::new());
+        let mut table = Table::default();
+        let mut addresses = BTreeMap::new();
         for _ in 0..rest.try_get_u64_le().ok()? {
             table.out.insert(Incarnation(rest.try_get_u128_le().ok()?));
         }
@@ -165,7 +175,8 @@ impl LogHead {
         }
         for _ in 0..rest.try_get_u8().ok()? {
             let [slot, state, is_filled, length] = rest.try_get_u32_le().ok()?.to_le_bytes();
-            let (node, state) = (NodeId::new(slot)?, slot_state(state)?);
+            let node = NodeId::new(slot)?;
+            let state = slot_state(state)?;
             let disk = Incarnation(rest.try_get_u128_le().ok()?);
             let address = rest.split_off(..usize::from(length))?;
             table.slots.insert(node, Slot { state, disk: (is_filled == 1).then_some(disk) });
@@ -222,15 +233,17 @@ pub(crate) fn trimmed_head_unless_seen<D: Disk>(
     })
 }
 
-/// Returns a new head for a log that lacks the entry at its head's catalog index, and the streams that lose
-/// records. Returns `None` for any other log.
+/// Returns a new head for a log that lacks the entry at its head's catalog index, and the streams
+/// that lose records. Returns `None` for any other log.
 pub(crate) fn salvage<D: Disk>(wal: &Wal<D>) -> Result<Option<(Entry, Vec<StreamLoss>)>, WalError> {
     let Some(LogHead { catalog: Some(catalog), next_seq, .. }) = trimmed_head(wal)? else {
         return Ok(None);
     };
     Ok(tercet_streams::salvage(wal, catalog, next_seq)?.map(|(catalog, losses)| {
-        let old =
-            wal.head().and_then(|it| Entry::parse(it.content.clone()).ok()).expect("it was read");
+        let old = wal
+            .head()
+            .and_then(|head| Entry::parse(head.content.clone()).ok())
+            .expect("it was read");
         (Entry::new(&old.header, &[&LogHead::with_catalog(old.body(), &catalog)]), losses)
     }))
 }

@@ -1,5 +1,6 @@
-//! What a node reports about itself and its messages: items of a trace. docs/internals/trace-format.md shows
-//! an example of each. The simulator writes them, and running nodes do.
+//! What a node reports about itself and its messages: items of a trace.
+//! docs/internals/trace-format.md shows an example of each. The simulator writes them, and running
+//! nodes do.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -151,8 +152,8 @@ pub struct ReportedEntry {
     /// Whether a client opens a session with it. Only running nodes have such entries.
     #[serde(default, skip_serializing_if = "is_false")]
     pub session: bool,
-    /// The first three named streams to which it appends, each with the number of its records. Only running
-    /// nodes have such entries.
+    /// The first three named streams to which it appends, each with the number of its records. Only
+    /// running nodes have such entries.
     #[serde(default, skip_serializing_if = "Vec::is_empty", skip_deserializing)]
     pub streams: Vec<(String, u64)>,
     /// The node that this entry readmits.
@@ -223,8 +224,8 @@ pub struct ReportedMessage {
     /// Whether a reply grants what was asked for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ok: Option<bool>,
-    /// Why a reply refuses. For votes it is the name of a `DenyReason`. For entries and heartbeats it
-    /// is [`OLD_TERM`], [`TOO_SHORT`] or [`OTHER_TERM`].
+    /// Why a reply refuses. For votes it is the name of a `DenyReason`. For entries and heartbeats
+    /// it is [`OLD_TERM`], [`TOO_SHORT`] or [`OTHER_TERM`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// The index of the last entry: of a candidate's log, or up to which a follower has the
@@ -277,8 +278,8 @@ pub const OTHER_TERM: &str = "other-term";
 impl ReportedMessage {
     /// Describes a message that is sent at this time. Its fate is not known yet.
     ///
-    /// `has_led` says whether the receiver has led a term. A reply has no field that says "your term
-    /// is over": it only has a later term than the one that its receiver led.
+    /// `has_led` says whether the receiver has led a term. A reply has no field that says "your
+    /// term is over": it only has a later term than the one that its receiver led.
     pub fn new(
         at: Micros,
         from: NodeId,
@@ -308,23 +309,28 @@ impl ReportedMessage {
     fn fill(&mut self, content: &Content) {
         match content {
             Content::PreVote { last } | Content::Vote { last, .. } => {
-                (self.last, self.last_term) = (Some(last.index.0), Some(last.term.0));
+                self.last = Some(last.index.0);
+                self.last_term = Some(last.term.0);
             }
             Content::PreVoteReply { denied } | Content::VoteReply { denied } => {
                 self.ok = Some(denied.is_none());
                 self.reason = denied.as_ref().map(|reason| reason.name().to_owned());
             }
             Content::Append { prev, entries, commit, .. } => {
-                (self.prev, self.prev_term) = (Some(prev.index.0), Some(prev.term.0));
-                (self.entries, self.commit) = (Some(entries.len()), Some(commit.0));
+                self.prev = Some(prev.index.0);
+                self.prev_term = Some(prev.term.0);
+                self.entries = Some(entries.len());
+                self.commit = Some(commit.0);
             }
             Content::AppendReply { outcome, .. }
             | Content::LearnerReply { outcome: Some(outcome) } => match outcome {
                 AppendOutcome::Accepted { last } => {
-                    (self.ok, self.last) = (Some(true), Some(last.0));
+                    self.ok = Some(true);
+                    self.last = Some(last.0);
                 }
                 AppendOutcome::Rejected { prev, hint } => {
-                    (self.ok, self.prev) = (Some(false), Some(prev.index.0));
+                    self.ok = Some(false);
+                    self.prev = Some(prev.index.0);
                     let reason = match hint {
                         ConflictHint::TooShort { .. } => TOO_SHORT,
                         ConflictHint::Term { .. } => OTHER_TERM,
@@ -350,6 +356,7 @@ impl ReportedMessage {
 /// receiver has led the message's own term.
 fn refuses_old_term(content: &Content, is_to_leader: impl FnOnce() -> bool) -> bool {
     if let Content::HeartbeatReply { round } = content {
+        // A node answers the heartbeat of an earlier term with round 0.
         return *round == 0 && !is_to_leader();
     }
     let (Content::AppendReply { outcome, .. } | Content::LearnerReply { outcome: Some(outcome) }) =

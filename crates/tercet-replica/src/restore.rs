@@ -1,11 +1,16 @@
 //! The restore of committed entries into an empty directory.
 //!
-//! A restored directory has a log and the file `restored`, but no identity of its own: its slot is
-//! not known yet. The first start makes it the survivor of a new generation, as `recover` would.
-//! Survivors with the same log then leave the genesis to the lowest slot, and keep their logs
+//! A restored directory has a log and the file `restored`, but no identity of its own: its node's
+//! number is not known yet. The first start makes it a *survivor*, as `recover` would: a node from
+//! whose log the cluster begins again, in a new *generation*. Survivors with the same *digest* have
+//! the same log. They all keep it, and the one with the lowest number forms the cluster
 //! (`forming/mod.rs`).
 //!
-//! The file is made first, empty, and gets its content last. So a node never starts from half a log.
+//! The file is made first, empty, and gets its content last. So a node never starts from half a
+//! log.
+//!
+//! A *head* is an entry that trims the log. It says what must still be known of the trimmed
+//! entries.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -188,9 +193,13 @@ pub struct Restoring<D: Disk> {
     disk: D,
     wal: Wal<D>,
     end: LogEnd,
+    /// The first record of `default` whose own entry is in the log.
     first_seq: u64,
+    /// The checksum over the checksums of all entries so far.
     digest: u32,
+    /// The clients that the log has revoked.
     revoked: BTreeSet<ClientName>,
+    /// The streams, as the entries so far make them.
     replay: Replay,
     requests: DedupTable,
     /// The index and the kind of the entry that begins the catalog, unless a head has replaced it.
@@ -208,8 +217,8 @@ impl<D: Disk> Restoring<D> {
             None => disk.create(RESTORED_FILE)?.sync()?,
         }
         disk.sync_dir("")?;
-        // Released programs do not know the mark, and would set a log without an identity aside. They
-        // refuse this one, which the first start replaces.
+        // Released programs do not know the mark, and would set a log without an identity aside.
+        // They refuse this one, which the first start replaces.
         let nobody = Identity::new(NodeId::new(1).expect("a slot"), Incarnation(0), String::new());
         Identity { version: VERSION_MAX, ..nobody }
             .store(&mut disk, 0)
@@ -220,7 +229,8 @@ impl<D: Disk> Restoring<D> {
         Checkpoint::remove(&mut disk)?;
         tercet_streams::remove_files(&mut disk)?;
         let wal = Wal::create(&mut disk, options)?;
-        let (end, revoked) = (LogEnd::EMPTY, BTreeSet::new());
+        let end = LogEnd::EMPTY;
+        let revoked = BTreeSet::new();
         Ok(Self {
             disk,
             wal,
@@ -236,7 +246,7 @@ impl<D: Disk> Restoring<D> {
 
     /// Returns the sequence numbers of the records of `default`.
     pub fn records(&self) -> std::ops::Range<u64> {
-        self.replay.catalog().map_or(self.first_seq, |it| it.default_seqs().start)
+        self.replay.catalog().map_or(self.first_seq, |catalog| catalog.default_seqs().start)
             ..self.end.next_seq
     }
 
@@ -245,12 +255,13 @@ impl<D: Disk> Restoring<D> {
         &self.replay
     }
 
-    /// Appends an entry. A trim takes effect at once, so the disk needs no more space than the cluster did.
+    /// Appends an entry. A trim takes effect at once, so the disk needs no more space than the
+    /// cluster did.
     ///
     /// # Errors
     /// Returns an error if the entry does not continue the log, or cannot be written.
     pub fn append(&mut self, entry: Entry) -> Result<(), RestoreError> {
-        let hard_state = self.enter(entry.header.term);
+        let hard_state = self.hard_state_for(entry.header.term);
         self.end.append(&entry).map_err(RestoreError::Entry)?;
         self.note(&entry);
         if let Some(request) = LoggedRequest::of(&entry) {
@@ -260,7 +271,9 @@ impl<D: Disk> Restoring<D> {
             self.catalog_mark = Some((entry.header.index, KIND_CATALOG));
         }
         self.replay.take(&entry);
-        self.replay.inconsistent().map_or(Ok(()), |it| Err(RestoreError::Entry(it.to_string())))?;
+        if let Some(inconsistent) = self.replay.inconsistent() {
+            return Err(RestoreError::Entry(inconsistent.to_string()));
+        }
         let trims = LogHead::of(&entry).filter(|head| head.to().index.0 >= self.wal.first_index());
         let content = trims.as_ref().map(|_| entry.frame.clone());
         self.wal.stage(WalBatch { hard_state, entries: vec![entry], ..WalBatch::default() });
@@ -275,13 +288,15 @@ impl<D: Disk> Restoring<D> {
         Ok(())
     }
 
-    /// Appends an entry, but leaves out what it trims or compacts, and the copies that would prepare a trim.
+    /// Appends an entry, but leaves out what it trims or compacts, and the copies that would
+    /// prepare a trim.
     ///
     /// # Errors
     /// As [`Self::append`].
     pub fn append_without_trim(&mut self, entry: Entry) -> Result<(), RestoreError> {
         // The entries up to a head's catalog cannot be undone, and their copies are needed.
         let is_seen = self.replay.catalog_index().is_some_and(|index| entry.header.index <= index);
+        // With a body of `None`, the entry stays as it is.
         let (kind, body) = match entry.header.kind {
             KIND_TRIM => (KIND_NOOP, Some(Vec::new())),
             _ if is_seen => (entry.header.kind, None),
@@ -315,7 +330,8 @@ impl<D: Disk> Restoring<D> {
         self.first_seq = self.end.next_seq;
         self.revoked.clear();
         self.note(head);
-        (self.replay, self.catalog_mark) = (Replay::after(head), None);
+        self.replay = Replay::after(head);
+        self.catalog_mark = None;
         self.requests = LogHead::of(head).expect("it was checked").requests.table;
         let new_head = Some(Head { index: index.0, term: term.0, content: head.frame.clone() });
         let hard_state = Some(StoredHardState { term: term.0, vote: None });
@@ -374,13 +390,14 @@ impl<D: Disk> Restoring<D> {
         Ok(restored)
     }
 
-    /// Stores what spares the first start from reading the log. The incarnation is not drawn yet, so the digest
-    /// stands for it.
+    /// Stores what spares the first start from reading the log. The incarnation is not drawn yet,
+    /// so the digest stands for it.
     fn store_checkpoints(&mut self, digest: NonZeroU32) -> Result<(), RestoreError> {
         let Self { disk, wal, end, .. } = self;
         Checkpoint::store(disk, &self.requests.encode(end.last.index.0, end.last.term.0))?;
         let catalog = trimmed_head(wal)?.and_then(|head| head.catalog);
         let mut streams = Streams::new(digest.get().into(), wal.first_index() - 1, self.first_seq);
+        // The directory has no files of the streams yet, so none is accepted.
         streams.open((disk, wal), catalog, self.catalog_mark.as_slice(), None, |_, _| false);
         streams
             .index_all(disk, wal, end.next_seq)
@@ -388,10 +405,11 @@ impl<D: Disk> Restoring<D> {
     }
 
     /// Returns the hard state for an entry of this term, if it is a new one.
-    fn enter(&self, term: u64) -> Option<StoredHardState> {
+    fn hard_state_for(&self, term: u64) -> Option<StoredHardState> {
         (term > self.end.last.term.0).then_some(StoredHardState { term, vote: None })
     }
 
+    /// Adds an entry to the digest, and records the names that it revokes.
     fn note(&mut self, entry: &Entry) {
         self.digest = crc32c::crc32c_append(self.digest, &entry.header.crc.to_le_bytes());
         self.revoked.extend(revoked_in(entry));

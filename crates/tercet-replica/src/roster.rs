@@ -1,4 +1,6 @@
 //! The members and the revoked names in the log of a node that does not run.
+//!
+//! Tools need them without starting a replica, so the entries that change them are replayed here.
 
 use std::collections::BTreeMap;
 
@@ -23,14 +25,15 @@ pub struct Roster {
 }
 
 impl Roster {
-    /// Reads a log. `head` is the entry that trimmed it, and `entries` are the later ones, in order.
-    /// Entries with records may be left out.
+    /// Reads a log. `head` is the entry that trimmed it, and `entries` are the later ones, in
+    /// order. Entries with records may be left out.
     pub fn of<'a>(
         identity: &Identity,
         head: Option<&Entry>,
         entries: impl IntoIterator<Item = &'a Entry>,
     ) -> Self {
-        // The members of an earlier generation do not count.
+        // A recovery or a restore gives the cluster new members. The entries up to the `floor`,
+        // where that happened, changed the earlier ones and do not count.
         let floor = identity.generation.floor().index.0;
         let mut table = Table::of_voters(&identity.members);
         let mut addresses = PeerAddresses::new(BTreeMap::new(), floor);

@@ -1,8 +1,8 @@
 //! The file `values.log`, which people read, search and compare. It has one line per record, in
 //! order, such as `write 44`. The lines are made from committed entries only, so the file has the
 //! same lines on every node. If the log was trimmed, the first line says with which record the file
-//! begins, such as `from 901`. The file may begin with trimmed records: it is written anew when they
-//! take more than half of it.
+//! begins, such as `from 901`. The file may begin with trimmed records: it is written anew when
+//! they take more than half of it.
 //!
 //! The write-ahead log is the authority, and this file is only a copy. Its lines are written
 //! without a sync, and the node writes the file again if it is lost or changed. A long file is
@@ -32,11 +32,13 @@ pub(crate) struct LogStart {
     pub(crate) index: u64,
     /// The first record of the file.
     pub(crate) first_seq: u64,
-    /// The first record whose own entry is in the log. Cleaning has copied those before it to later entries.
+    /// The first record whose own entry is in the log. Cleaning has copied those before it to later
+    /// entries.
     pub(crate) original_seq: u64,
 }
 
 impl LogStart {
+    /// Returns the beginning of a log in which every record is in its own entry.
     pub(crate) const fn plain(index: u64, first_seq: u64) -> Self {
         Self { index, first_seq, original_seq: first_seq }
     }
@@ -71,8 +73,8 @@ fn beginning(start: &[u8]) -> (u64, usize) {
     named().unwrap_or((1, 0))
 }
 
-/// Returns the lines of a `values.log` from a record on. Returns `None` if the file begins after the
-/// record.
+/// Returns the lines of a `values.log` from a record on. Returns `None` if the file begins after
+/// the record.
 pub fn lines_from(file: &[u8], seq: u64) -> Option<&[u8]> {
     let (first, start) = beginning(file);
     let skipped = usize::try_from(seq.checked_sub(first)?).ok()?;
@@ -110,8 +112,8 @@ pub fn escape_value(value: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// Does the same as [`escape_value`] for a value that begins its line. It escapes a leading U+FEFF, too,
-/// which a reader would take for a byte order mark.
+/// Does the same as [`escape_value`] for a value that begins its line. It escapes a leading U+FEFF,
+/// too, which a reader would take for a byte order mark.
 pub fn escape_line(value: &[u8], out: &mut Vec<u8>) {
     let (mark, rest) = value.split_at(if value.starts_with(b"\xef\xbb\xbf") { 3 } else { 0 });
     escape_bytes(mark, out);
@@ -143,7 +145,8 @@ pub fn unescape_value(text: &[u8]) -> Option<Vec<u8>> {
             b't' => b'\t',
             b'x' => {
                 let digit = |c: &u8| char::from(*c).to_digit(16);
-                let (high, low) = (digit(rest.next()?)?, digit(rest.next()?)?);
+                let high = digit(rest.next()?)?;
+                let low = digit(rest.next()?)?;
                 u8::try_from(high * 16 + low).ok()?
             }
             _ => return None,
@@ -194,8 +197,8 @@ pub(crate) struct ValuesFile<F> {
     bytes: u64,
     /// The index of the last entry whose lines were written or confirmed.
     written: u64,
-    /// The sequence number of the next line. It is that of the first record after that entry, once the
-    /// lines before `original_seq` are there.
+    /// The sequence number of the next line. It is that of the first record after that entry, once
+    /// the lines before `original_seq` are there.
     next_seq: u64,
     /// No line is of an earlier record than this.
     pub(crate) oldest_seq: u64,
@@ -208,8 +211,8 @@ pub(crate) struct ValuesFile<F> {
     /// The lines of trimmed records at the beginning of the unconfirmed bytes, which are not
     /// compared.
     trimmed: TrimmedLines,
-    /// Some records as (sequence number, offset of the line), ascending. The longer the file, the
-    /// fewer there are.
+    /// Some records as (sequence number, offset of the line), ascending. They show about how much
+    /// of the file a trim makes useless. The longer the file, the further apart they are.
     points: Vec<(u64, u64)>,
     /// The lines that the next flush writes at `bytes`.
     buffer: Vec<u8>,
@@ -240,15 +243,15 @@ struct TrimmedLines {
     offset: u64,
 }
 
-/// How many times the distance of two points goes into the length of the file.
+/// Two points are at least the length of the file, divided by this, apart.
 const POINTS: u64 = 256;
 /// The number of bytes that are read from the file at a time.
 const CHECK_BYTES: usize = 512 << 10;
 /// The number of unconfirmed bytes in which lines are counted. A line has at most about 4 MiB, if a
 /// value has at most 1 MiB.
 const COUNTED_BYTES: u64 = 8 << 20;
-/// New lines go to the disk in parts of this size. Left alone, Linux collects hundreds of megabytes and
-/// writes them at once, and the syncs of the log wait a second or more.
+/// New lines go to the disk in parts of this size. Left alone, Linux collects hundreds of megabytes
+/// and writes them at once, and the syncs of the log wait a second or more.
 const WRITE_BACK_BYTES: u64 = 256 << 10;
 
 impl<F: DiskFile> ValuesFile<F> {
@@ -264,6 +267,7 @@ impl<F: DiskFile> ValuesFile<F> {
             None => disk.create(FILE)?,
         };
         let found = file.len()?;
+        // A `u64` has at most 20 digits.
         let mut start = [0; "from \n".len() + 20];
         let filled = fill(&file, &mut start, 0, usize::MAX)?;
         let (begins, offset) = beginning(&start[..filled]);
@@ -301,17 +305,19 @@ impl<F: DiskFile> ValuesFile<F> {
         self.next_seq
     }
 
-    /// Returns the records that must be added by their numbers, before the next entry.
+    /// Returns the records whose own entries are trimmed, and whose lines must be added from their
+    /// copies before the next entry. The range is empty if there are none.
     pub(crate) const fn missing(&self) -> std::ops::Range<u64> {
         self.next_seq..self.original_seq
     }
 
-    /// Goes on after entries that were trimmed before their lines were added. Returns `false` if the log
-    /// has no copies of their records.
+    /// Goes on after entries that were trimmed before their lines were added. Returns `false` if
+    /// the log has no copies of their records.
     pub(crate) const fn skip_to(&mut self, start: LogStart) -> bool {
         let has_copies = start.first_seq < start.original_seq && start.first_seq <= self.next_seq;
         if has_copies {
-            (self.written, self.original_seq) = (start.index - 1, start.original_seq);
+            self.written = start.index - 1;
+            self.original_seq = start.original_seq;
         }
         has_copies
     }
@@ -349,8 +355,8 @@ impl<F: DiskFile> ValuesFile<F> {
         let mut piece = vec![0; CHECK_BYTES];
         let filled = fill(&self.file, &mut piece, offset, usize::MAX)?;
         if filled == 0 || piece[..filled].contains(&0) {
-            // The file is older than the last trim, or a power failure left a hole in it: no line has a
-            // zero byte. The comparison with the log finds the first line wrong.
+            // The file is older than the last trim, or a power failure left a hole in it: no line
+            // has a zero byte. The comparison with the log finds the first line wrong.
             self.trimmed.count = 0;
             return Ok(());
         }
@@ -378,9 +384,10 @@ impl<F: DiskFile> ValuesFile<F> {
         }
     }
 
-    /// Returns whether the file can keep the lines of the records before this one when their entries
-    /// are trimmed. The log cannot repair these lines afterwards. They are not synced, because that
-    /// would stop the node for as long as the disk needs: if a power failure damages them, they go.
+    /// Returns whether the file can keep the lines of the records before this one when their
+    /// entries are trimmed. The log cannot repair these lines afterwards. They are not synced,
+    /// because that would stop the node for as long as the disk needs: if a power failure damages
+    /// them, they go.
     pub(crate) fn can_keep_lines_before(&self, seq: u64) -> bool {
         self.next_seq >= seq && !self.has_trimmed() && !self.is_mostly_before(seq)
     }
@@ -468,7 +475,8 @@ impl<F: DiskFile> ValuesFile<F> {
         Ok(true)
     }
 
-    /// Confirms the lines that `render` makes, if it succeeds and the unconfirmed bytes begin with them.
+    /// Confirms the lines that `render` makes, if it succeeds and the unconfirmed bytes begin with
+    /// them.
     fn confirm_lines(&mut self, render: impl FnOnce(&mut Vec<u8>) -> bool) -> io::Result<bool> {
         let mut lines = if self.bytes == 0 { self.first_line.clone() } else { Vec::new() };
         if !render(&mut lines) || !self.has_at_end(&lines)? {
@@ -488,7 +496,8 @@ impl<F: DiskFile> ValuesFile<F> {
 
     /// Returns whether the unconfirmed bytes begin with these lines.
     fn has_at_end(&mut self, lines: &[u8]) -> io::Result<bool> {
-        let (start, end) = (self.bytes, self.bytes + lines.len() as u64);
+        let start = self.bytes;
+        let end = self.bytes + lines.len() as u64;
         if end > self.found {
             return Ok(false);
         }
@@ -512,8 +521,8 @@ impl<F: DiskFile> ValuesFile<F> {
                 self.points.clear();
             }
             self.file.set_len(self.bytes)?;
-            // After a power failure, the old lines could follow new ones, and look like records that the
-            // log lacks.
+            // After a power failure, the old lines could follow new ones, and look like records
+            // that the log lacks.
             self.file.sync()?;
             self.cut = self.found - self.bytes;
             self.found = self.bytes;

@@ -1,15 +1,17 @@
 //! The version of a cluster: what its nodes may write, and which programs may take part.
 //!
-//! A node writes only what every program of its cluster's version understands, so a newer program can
-//! be rolled back until an operator raises the version. A leader raises it when all members have
-//! announced the higher one.
+//! A node writes only what every program of its cluster's version understands, so a newer program
+//! can be rolled back until an operator raises the version. A leader raises it when all members
+//! have announced the higher one.
 //!
-//! A program runs two versions: that of the last release, and its own. A directory of an earlier one rises to the
-//! first of these when it opens. Its log is not rewritten, so the readers of old entries stay.
+//! A program runs two versions: that of the last release, and its own. A directory of an earlier
+//! one rises to the first of these when it opens. Its log is not rewritten, so the readers of old
+//! entries stay.
 //!
-//! The version is no entry of the log. It is in the identity, never falls within a generation, and travels with every
-//! message of Raft. A node stores it before it handles the message. So no directory holds an entry of
-//! a version that its identity lacks, and an older program refuses the directory as a whole.
+//! The version is no entry of the log. It is in the identity, never falls within a generation, and
+//! travels with every message of Raft. A node stores it before it handles the message. So no
+//! directory holds an entry of a version that its identity lacks, and an older program refuses the
+//! directory as a whole.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -86,7 +88,8 @@ impl PeerVersions {
         version: u32,
         now: Time,
     ) -> Result<(), UpgradeError> {
-        let is_older = |peer: &NodeId| self.of(*peer, now).is_some_and(|it| it.program < version);
+        let is_older =
+            |peer: &NodeId| self.of(*peer, now).is_some_and(|versions| versions.program < version);
         let older: NodeSet = peers.iter().filter(is_older).collect();
         let silent: NodeSet = peers.iter().filter(|peer| self.of(*peer, now).is_none()).collect();
         if older.is_empty() && silent.is_empty() {
@@ -99,7 +102,7 @@ impl PeerVersions {
     pub(crate) fn below(&self, peers: NodeSet, version: u32, now: Time) -> NodeSet {
         peers
             .iter()
-            .filter(|peer| self.of(*peer, now).is_none_or(|it| it.cluster < version))
+            .filter(|peer| self.of(*peer, now).is_none_or(|versions| versions.cluster < version))
             .collect()
     }
 }

@@ -1,4 +1,12 @@
 //! The messages by which nodes form a cluster, find it, or begin a later generation of it.
+//!
+//! A node without a cluster is *fresh*. It asks its peers for their `Standing`. If all are fresh,
+//! one of them sends the *genesis*: the id, the generation and the members of the new cluster.
+//!
+//! A *generation* is the life of a cluster between two recoveries. A *survivor* is a node from
+//! whose log an operator lets the next one begin. It needs the `Consent` of the other members.
+//! Questions are repeated in numbered *rounds*, so that the asker can tell which answers are
+//! current.
 
 use std::collections::BTreeMap;
 
@@ -77,8 +85,9 @@ pub(crate) fn lives_in<'a>(
         }
         Standing::Known { .. } | Standing::Fresh { .. } => None,
     };
-    let voters: Vec<usize> = standings.filter_map(says_so).collect();
-    voters.iter().max().is_some_and(|all| voters.len() >= quorum(*all))
+    // Each report says how many voters the cluster has. The largest of these numbers counts.
+    let reports: Vec<usize> = standings.filter_map(says_so).collect();
+    reports.iter().max().is_some_and(|voters| reports.len() >= quorum(*voters))
 }
 
 /// A genesis that a node has stored without having heard that the cluster started.

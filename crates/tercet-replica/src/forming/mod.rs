@@ -39,6 +39,10 @@
 //! 1. n1 and n2 start, while n3 holds the genesis and is down.
 //! 2. n1 and n2 acknowledge a record, and both are wiped.
 //! 3. n3 comes up. All three are "new", and form a second, empty cluster.
+//!
+//! A recovery or a restore begins a later *generation* of a cluster in the same way. The genesis is
+//! then made by the *survivor*, the node whose log goes on. A node's *incarnation* is the random
+//! number of its directory, so it changes when the node is wiped.
 
 mod messages;
 mod order;
@@ -99,14 +103,17 @@ pub(crate) struct Forming {
     pub(crate) joins: Option<u128>,
     /// The cluster id for the next genesis that this node makes. Each genesis gets another id.
     next_cluster_id: u128,
+    /// The latest answer of each peer.
     answers: BTreeMap<NodeId, PeerAnswer>,
     /// The number of the current round, which ends at `round_ends`.
     round: u64,
     round_ends: Time,
-    /// The peers that have stored the genesis in `identity`, each with the newest version that it speaks.
+    /// The peers that have stored the genesis in `identity`, each with the newest version that it
+    /// speaks.
     acked: BTreeMap<NodeId, u32>,
     /// The newest version that this node speaks.
     pub(crate) version_max: u32,
+    /// When this node asks its peers again.
     ask_at: Time,
     /// The peers about which a warning was given already.
     contradicting: NodeSet,
@@ -116,6 +123,7 @@ pub(crate) struct Forming {
     pub(crate) forms_any_size: bool,
     /// Whether this node makes a new cluster without an order.
     pub(crate) forms_unasked: bool,
+    /// The operator's order to form a cluster, while it is valid.
     order: Option<FormOrder>,
 }
 
@@ -216,6 +224,7 @@ impl Forming {
     /// genesis (`undecided`). Then the node waits for the peers that do not hold that genesis. Only
     /// their old directories can tell whether the cluster started.
     pub(crate) fn awaited(&self) -> Vec<NodeId> {
+        // Returns the peers that are not fresh, or do not hold this genesis if one is given.
         let without = |genesis: Option<UnconfirmedGenesis>| {
             let holds = |peer: &NodeId| {
                 self.fresh().any(|(other, _, held)| {
@@ -316,8 +325,9 @@ impl Forming {
         steps
     }
 
-    /// Returns whether a genesis fits the configuration. A new cluster has exactly its nodes. A later
-    /// generation may have more, and may leave some out on purpose. Other messages always fit.
+    /// Returns whether a genesis fits the configuration. A new cluster has exactly its nodes. A
+    /// later generation may have more, and may leave some out on purpose. Other messages always
+    /// fit.
     pub(crate) fn is_of_this_cluster(&self, message: &FormMessage) -> bool {
         let FormMessage::Genesis { members, generation, left_out, .. } = message else {
             return true;
@@ -328,6 +338,7 @@ impl Forming {
             && (generation.recovery.is_some() || members.len() == self.peers.len() + 1)
     }
 
+    /// Handles a peer's message, and returns what the replica has to do, in order.
     pub(crate) fn on_message(
         &mut self,
         from: NodeId,
@@ -378,9 +389,9 @@ impl Forming {
                     recovery.survivor == from
                         && self.joins.is_none_or(|id| generation.origin == Some(id))
                 });
-                let may_form = self.identity.state == IdentityState::Fresh
+                let may_store = self.identity.state == IdentityState::Fresh
                     && generation.number >= self.identity.generation.number;
-                if for_me && is_maker && may_form && members.get(&from) == Some(&incarnation) {
+                if for_me && is_maker && may_store && members.get(&from) == Some(&incarnation) {
                     if self.identity.cluster_id != Some(cluster_id) {
                         self.identity.cluster_id = Some(cluster_id);
                         self.identity.generation = generation;
@@ -392,10 +403,10 @@ impl Forming {
                 }
             }
             FormMessage::GenesisAck { cluster_id, version_max } => {
-                let mine = self.is_maker()
+                let is_for_own_genesis = self.is_maker()
                     && self.identity.cluster_id == Some(cluster_id)
                     && self.identity.members.get(&from) == Some(&incarnation);
-                if mine {
+                if is_for_own_genesis {
                     self.acked.insert(from, version_max);
                     self.maybe_start(&mut steps);
                 }
@@ -421,7 +432,8 @@ impl Forming {
         }
     }
 
-    /// Returns the sentence about a survivor whose log is not the one with which this node would begin.
+    /// Returns the sentence about a survivor whose log is not the one with which this node would
+    /// begin.
     fn rivalry(&self, other: NodeId) -> String {
         let me = self.identity.node;
         if self.identity.restored.is_some() {
@@ -443,7 +455,8 @@ impl Forming {
         if !self.may_belong_to(from, &generation) {
             return;
         }
-        // The lowest slot among the nodes with the same restored log makes the genesis.
+        // Nodes that were restored with the same log are *twins*. The lowest slot among them makes
+        // the genesis, so a twin gives way to a lower slot unless it has made a genesis already.
         let is_twin =
             self.identity.restored.is_some() && self.identity.restored == generation.digest();
         let is_undecided = self.is_survivor() && is_twin && self.identity.cluster_id.is_none();
@@ -460,8 +473,8 @@ impl Forming {
             || is_quarantined && generation.number == own.number
             || is_undecided
         {
-            // This node has no log of its own. It waits for the genesis of this generation, or for a majority
-            // that has a leader in an earlier one.
+            // This node has no log of its own. It waits for the genesis of this generation, or for
+            // a majority that has a leader in an earlier one.
             self.identity.state = IdentityState::Fresh;
             self.identity.cluster_id = None;
             self.identity.members.clear();
@@ -486,7 +499,8 @@ impl Forming {
         if !self.is_survivor() || !self.peers.iter().all(agrees) || self.lacks_members().is_some() {
             return;
         }
-        let (round, generation) = (self.round, self.identity.generation);
+        let round = self.round;
+        let generation = self.identity.generation;
         for (peer, answered) in &self.answers {
             if let Standing::Known { .. } = answered.standing {
                 steps.push(FormStep::Send(*peer, FormMessage::Agreed { round, generation }));
@@ -514,14 +528,14 @@ impl Forming {
             }
             return;
         }
-        let now = self.answers.values().filter(|answered| answered.round == self.round);
-        let lives = lives_in(cluster_id, now.map(|answered| &answered.standing));
-        if let Some(text) = self.number_taken(from).filter(|_| !lives) {
+        let current = self.answers.values().filter(|answered| answered.round == self.round);
+        let has_leader = lives_in(cluster_id, current.map(|answered| &answered.standing));
+        if let Some(text) = self.number_taken(from).filter(|_| !has_leader) {
             self.warn(from, text, steps);
             return;
         }
         if self.is_survivor() {
-            if lives {
+            if has_leader {
                 let text = format!(
                     "the cluster has a leader in generation {}: the recovery of this directory was a \
                      mistake",
@@ -541,7 +555,7 @@ impl Forming {
             }
             return;
         }
-        if generation.number < own.number && !lives {
+        if generation.number < own.number && !has_leader {
             return;
         }
         let me = (self.identity.node, self.identity.incarnation);
@@ -561,8 +575,8 @@ impl Forming {
         }
     }
 
-    /// Returns a sentence if this directory was restored, and a peer belongs to a generation with its
-    /// number or a later one. That generation began without this directory.
+    /// Returns a sentence if this directory was restored, and a peer belongs to a generation with
+    /// its number or a later one. That generation began without this directory.
     fn number_taken(&self, peer: NodeId) -> Option<String> {
         let Standing::Known { generation, members, .. } = &self.answers.get(&peer)?.standing else {
             return None;
@@ -581,8 +595,8 @@ impl Forming {
         })
     }
 
-    /// Returns why this node does not form a cluster of all the nodes that it knows. A node that joins
-    /// a running cluster may know any number of members.
+    /// Returns a sentence if a new cluster may not have as many nodes as are configured: an even
+    /// number, or more than 7. A node that joins a running cluster may know any number of members.
     fn wrong_size(&self) -> Option<String> {
         let count = self.peers.len() + 1;
         let is_wrong = count.is_multiple_of(2) || count > 7;
@@ -594,8 +608,8 @@ impl Forming {
         })
     }
 
-    /// Returns a sentence for people about the recovery of this directory, if it was recovered, or about
-    /// a cluster that cannot be formed.
+    /// Returns a sentence for people about the recovery of this directory, if it was recovered, or
+    /// about a cluster that cannot be formed.
     pub(crate) fn recovery(&self) -> Option<String> {
         let wrong_size = self.wrong_size().filter(|_| self.awaited().is_empty());
         if let Some(why) = wrong_size.or_else(|| self.lacks_members()) {
@@ -607,8 +621,8 @@ impl Forming {
         if let Some(rival) = self.rivals.iter().next() {
             return Some(self.rivalry(rival));
         }
-        let (number, is_restored) =
-            (self.identity.generation.number, self.identity.restored.is_some());
+        let number = self.identity.generation.number;
+        let is_restored = self.identity.restored.is_some();
         if !self.is_survivor() && number > 1 {
             let state = if is_restored { "was restored" } else { "has no log" };
             return Some(format!("this node {state}, and waits for generation {number} to begin"));
@@ -680,10 +694,8 @@ impl Forming {
 
     /// Sends the genesis to the peers that have not stored it.
     fn offer_genesis(&self, steps: &mut Vec<FormStep>) {
-        let (Some(cluster_id), true) = (self.identity.cluster_id, self.is_maker()) else {
-            return;
-        };
-        if !self.awaited().is_empty() {
+        let Some(cluster_id) = self.identity.cluster_id else { return };
+        if !self.is_maker() || !self.awaited().is_empty() {
             return;
         }
         let RecoveryPlan { learners, without, .. } = self.identity.plan;
@@ -704,7 +716,8 @@ impl Forming {
         let starts =
             self.voters().map(|peer| FormStep::Send(peer, FormMessage::Start { cluster_id }));
         let starts: Vec<FormStep> = starts.collect();
-        // A later generation keeps its version, so that a recovery or a restore forbids no rollback.
+        // A later generation keeps its version, so that a recovery or a restore forbids no
+        // rollback.
         if !self.is_survivor() {
             self.identity.version = self.acked.values().copied().fold(self.version_max, u32::min);
         }
@@ -721,8 +734,8 @@ impl Forming {
         steps.push(FormStep::Done);
     }
 
-    /// Takes the first steps. A cluster of one node has no peers to ask, and is formed at once unless it
-    /// listens.
+    /// Takes the first steps. A cluster of one node has no peers to ask, and is formed at once
+    /// unless it listens.
     pub(crate) fn begin(&mut self) -> Vec<FormStep> {
         let mut steps = Vec::new();
         if let Some(why) = self.lacks_members() {

@@ -1,8 +1,12 @@
 //! The order to form a cluster, which `tercet form` gives to any one node.
 //!
-//! That node takes it only when all peers have just answered that they are empty, and passes it on in
-//! its questions. An order is never stored, and ends within two rounds unless it is repeated. So it
-//! cannot form a cluster on a later day, from disks that were not meant.
+//! Empty nodes keep asking each other whether they know a cluster. They number their questions by
+//! *rounds* of one second. A node takes the order only when all peers have just answered that they
+//! are empty. It passes the order on in its questions, so that it reaches the node with the lowest
+//! number, which makes the cluster's first state (the *genesis*).
+//!
+//! An order is never stored, and ends within two rounds unless it is repeated. So it cannot form a
+//! cluster on a later day, from disks that were not meant.
 
 use tercet_raft::{NodeId, NodeSet};
 
@@ -14,8 +18,8 @@ use crate::identity::IdentityState;
 pub(super) struct FormOrder {
     /// The round in which it was last given.
     pub(super) round: u64,
-    /// Whether an operator gave it to this node. Only such an order is passed on: otherwise the nodes
-    /// would keep it alive among themselves.
+    /// Whether an operator gave it to this node. Only such an order is passed on: otherwise the
+    /// nodes would keep it alive among themselves.
     pub(super) is_direct: bool,
 }
 
@@ -45,25 +49,30 @@ impl Forming {
         is_empty && self.may_form() && !self.forms_unasked
     }
 
-    /// Takes an operator's order, if all members are empty.
+    /// Takes an operator's order, if all members are empty. `meant` are the members that the
+    /// operator expects; with an empty set, any will do. Returns the answer, and the actions for
+    /// the replica.
     pub(crate) fn order(&mut self, meant: NodeSet) -> (Formation, Vec<FormStep>) {
         let mut steps = Vec::new();
-        if let Some(objection) = self.objection_to(meant).or_else(|| self.objection()) {
+        if let Some(objection) = self.objection_to_members(meant).or_else(|| self.objection()) {
             return (objection, steps);
         }
         self.order = Some(FormOrder { round: self.round, is_direct: true });
+        // If this node has the lowest number, it begins to form the cluster at once.
         self.maybe_genesis(&mut steps);
         (Formation::Begun, steps)
     }
 
+    /// Records an order that came in a peer's question. It does not replace a direct one.
     pub(super) fn note_order_of_peer(&mut self) {
         if !self.order.is_some_and(|order| order.is_direct) {
             self.order = Some(FormOrder { round: self.round, is_direct: false });
         }
     }
 
-    /// A node with an old list would form another cluster than the operator's file describes.
-    fn objection_to(&self, meant: NodeSet) -> Option<Formation> {
+    /// Refuses the order if this node was started with other members than the operator means. It
+    /// would form another cluster than the operator's file describes.
+    fn objection_to_members(&self, meant: NodeSet) -> Option<Formation> {
         let me = self.identity.node;
         let listed: NodeSet = self.peers.iter().copied().chain([me]).collect();
         if meant == NodeSet::EMPTY || meant == listed {
@@ -79,6 +88,7 @@ impl Forming {
         )))
     }
 
+    /// Returns why this node cannot take an order now, or `None` if it can.
     fn objection(&self) -> Option<Formation> {
         let me = self.identity.node;
         if self.is_survivor() || self.identity.generation.number > 1 {
@@ -99,6 +109,7 @@ impl Forming {
                  delete their data directories, and start them again"
             )));
         }
+        // A node that the configuration does not list has called, so a cluster exists.
         if let Some(caller) = self.unlisted().next() {
             return Some(Formation::Refused(format!(
                 "{caller} has called {me} as a member of a cluster that runs: there is nothing to form"
@@ -114,6 +125,7 @@ impl Forming {
                 unheard.join(", ")
             )));
         }
+        // A new cluster has 1, 3, 5 or 7 nodes, unless the configuration allows any size.
         self.wrong_size().map(Formation::Refused)
     }
 
@@ -122,6 +134,8 @@ impl Forming {
         let is_empty = |answer: &PeerAnswer| {
             self.is_recent(answer.round) && matches!(answer.standing, Standing::Fresh { .. })
         };
+        // An empty peer is still awaited if only its old directory could tell whether an earlier
+        // attempt has started a cluster.
         let awaited = self.awaited();
         let peers = self.peers.iter().copied();
         peers.filter(move |peer| {

@@ -1,4 +1,5 @@
-//! The identity of a node: its slot, its incarnation, its cluster, and whether it may vote.
+//! The identity of a node: its number (*slot*), the random number of its directory (*incarnation*),
+//! its cluster, and whether it may vote.
 //!
 //! The file `identity` holds two complete copies, each with a checksum. An update overwrites the
 //! older copy and syncs it before it overwrites the other one. So one copy is always intact.
@@ -11,9 +12,9 @@
 //!   8192 └──────────────────────────────────────────────────────────────────┘
 //! ```
 //!
-//! The byte with the version is outside of the checksum, and must stay there: a released program takes
-//! a file with another checksum for a lost state, and gives up its log. So formats from 5 on repeat
-//! their version in the body.
+//! The byte with the version is outside of the checksum, and must stay there: a released program
+//! takes a file with another checksum for a lost state, and gives up its log. So formats from 5 on
+//! repeat their version in the body.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -27,6 +28,8 @@ use crate::version::{VERSION_FIRST, VERSION_MAX, VERSION_MIN};
 
 /// The offset of the second copy, and the space for each copy, in bytes.
 const COPY_BYTES: usize = 4096;
+/// The size of a copy's header. The magic is at 0, the format at 5, the checksum at 8, the length
+/// of the body at 12, and the count of stores at 16. The checksum covers all from 12 on.
 const HEAD_BYTES: usize = 24;
 const MAGIC: &[u8; 5] = b"TCTID";
 /// The format of release 0.1.0. It also read format 1, which ends before the generation.
@@ -46,8 +49,9 @@ pub enum IdentityState {
     Quarantined,
     /// The node is a member and may vote.
     Voter,
-    /// An operator lets the cluster begin again from this node's log (docs/internals/rejoin.md, "When more
-    /// than a minority is lost"). The node waits until all others have joined the new generation.
+    /// An operator lets the cluster begin again from this node's log (docs/internals/rejoin.md,
+    /// "When more than a minority is lost"). The node waits until all others have joined the new
+    /// generation.
     Survivor,
     /// The node is no member any more. It does not start again.
     Removed,
@@ -177,8 +181,8 @@ pub struct Identity {
     /// a crash in between could leave a quarantined node with the term and the vote of the state
     /// that it has given up.
     pub has_remains: bool,
-    /// The incarnation of each member at the beginning of the generation. The entries of the log change
-    /// the members from there on.
+    /// The incarnation of each member at the beginning of the generation. The entries of the log
+    /// change the members from there on.
     pub members: BTreeMap<NodeId, Incarnation>,
     /// The plan of the recovery, while the node is a survivor.
     pub plan: RecoveryPlan,
@@ -264,6 +268,7 @@ impl Identity {
         let mut out = Vec::new();
         if self.format() == FORMAT {
             out.put_slice(&[0, FORMAT]);
+            // The version 0 stands for a migration that is committed.
             out.put_u32_le(if self.migration == Migration::Committed { 0 } else { self.version });
         }
         out.put_u8(self.node.slot());
@@ -327,7 +332,7 @@ impl Identity {
             _ => Migration::Done,
         };
         let version = version.max(VERSION_FIRST);
-        Ok(Self::decode_fields(body, format).map(|it| Self { version, migration, ..it }))
+        Ok(Self::decode_fields(body, format).map(|fields| Self { version, migration, ..fields }))
     }
 
     fn decode_fields(mut rest: &[u8], format: u8) -> Option<Self> {
@@ -417,6 +422,7 @@ impl Identity {
         let mut copy = Vec::with_capacity(HEAD_BYTES + body.len());
         copy.put_slice(MAGIC);
         copy.put_u8(self.format());
+        // Two bytes are unused. The next four get the checksum below.
         copy.put_slice(&[0; 2]);
         copy.put_slice(&[0; 4]);
         copy.put_u32_le(u32::try_from(body.len()).expect("below one page"));
@@ -446,11 +452,13 @@ impl Identity {
 
 /// Returns the newer one of the intact copies, and its count.
 fn newest(bytes: &[u8]) -> Result<Option<(Identity, u64)>, IdentityError> {
-    let (mut intact, mut unknown) = (Vec::new(), None);
+    let mut intact = Vec::new();
+    let mut unknown = None;
     for copy in bytes.chunks(COPY_BYTES) {
         match decode_copy(copy) {
             Ok(found) => intact.extend(found),
-            // Only the byte outside of the checksum says so, and it may be corrupt.
+            // The body does not confirm the unknown format. Only the byte outside of the checksum
+            // names it, and that may be corrupt. So the other copy counts if it is intact.
             Err(error) if copy[HEAD_BYTES..HEAD_BYTES + 2] != [0, copy[5]] => unknown = Some(error),
             Err(error) => return Err(error),
         }
@@ -461,13 +469,15 @@ fn newest(bytes: &[u8]) -> Result<Option<(Identity, u64)>, IdentityError> {
     }
 }
 
+/// Returns the identity in a copy and its count, or `None` if the copy is corrupt.
 fn decode_copy(copy: &[u8]) -> Result<Option<(Identity, u64)>, IdentityError> {
     if &copy[..5] != MAGIC {
         return Ok(None);
     }
     let mut header = &copy[8..HEAD_BYTES];
-    let (crc, length, count) =
-        (header.get_u32_le(), header.get_u32_le() as usize, header.get_u64_le());
+    let crc = header.get_u32_le();
+    let length = header.get_u32_le() as usize;
+    let count = header.get_u64_le();
     let Some(covered) = copy.get(12..HEAD_BYTES.saturating_add(length)) else {
         return Ok(None);
     };

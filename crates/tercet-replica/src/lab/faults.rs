@@ -47,8 +47,8 @@ impl LabState<'_> {
         let slow_heartbeats = self.heartbeat.map(|by| format!("its heartbeats are {by:?} apart"));
         let slow_disk = (!self.sync_delay.is_zero())
             .then(|| format!("its syncs take {:?} longer", self.sync_delay));
-        let (heartbeat, disk) =
-            (format!("set {node} heartbeat=default"), format!("set {node} disk=ok"));
+        let heartbeat = format!("set {node} heartbeat=default");
+        let disk = format!("set {node} disk=ok");
         let all = [
             (to("it loses all messages", cut.iter().copied().collect()), Some("heal")),
             (to("it delays messages", delay.keys().copied().collect()), Some("heal")),

@@ -73,8 +73,8 @@ pub fn prepare<D: Disk>(
     let mut entries = Vec::with_capacity(log.len());
     let mut next_seq = 1;
     for (prepared, index) in log.iter().zip(1_u64..) {
-        let (kind, record_count) =
-            if prepared.value.is_some() { (KIND_RECORDS, 1) } else { (KIND_NOOP, 0) };
+        let kind = if prepared.value.is_some() { KIND_RECORDS } else { KIND_NOOP };
+        let record_count = u32::from(prepared.value.is_some());
         let header = EntryHeader {
             term: prepared.term,
             index,
@@ -146,6 +146,7 @@ pub fn tear<D: Disk>(disk: &mut D, count: usize, options: WalOptions) -> Result<
     let keep = has.checked_sub(count).ok_or(PrepareError::TooShort { has, wanted: count })?;
     let torn = entries.split_off(keep);
     let mut wal = write_log(disk, hard_state, entries, options)?;
+    // Returns the name and the bytes of the newest segment.
     let newest = |disk: &mut D| -> Result<(String, Vec<u8>), PrepareError> {
         let name = disk.list("wal")?.pop().expect("a log has a segment");
         let name = format!("wal/{name}");
@@ -212,6 +213,7 @@ fn write_log<D: Disk>(
 
 /// Returns the identities of the nodes of a cluster that is formed, as [`prepare`] needs them.
 pub fn identities(cluster_name: &str, nodes: &[NodeId], seed: u64) -> Vec<Identity> {
+    // The lower half spells "tercet" in ASCII.
     let cluster_id = u128::from(seed) << 64 | 0x7465_7263_6574;
     let incarnation = |node: NodeId| Incarnation(cluster_id ^ u128::from(node.slot()) << 120);
     nodes

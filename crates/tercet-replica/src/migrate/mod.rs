@@ -49,8 +49,8 @@ pub enum MigrationError {
     },
 }
 
-/// Migrates a directory, or completes a migration that a crash has interrupted. `count` is that of the
-/// identity's stores.
+/// Migrates a directory, or completes a migration that a crash has interrupted. `count` is that of
+/// the identity's stores.
 pub(crate) fn run<D: Disk>(
     disk: &mut D,
     options: &WalOptions,
@@ -86,8 +86,8 @@ fn has_log<D: Disk>(disk: &mut D, identity: &Identity) -> Result<bool, OpenError
     Ok(is_used && !identity.has_remains && !disk.list("wal").map_err(io("list wal"))?.is_empty())
 }
 
-/// Writes the new log next to the old one. The old one is read twice, so that nothing is written unless
-/// all of it is whole and fits.
+/// Writes the new log next to the old one. The old one is read twice, so that nothing is written
+/// unless all of it is whole and fits.
 fn rewrite<D: Disk>(disk: &mut D, options: &WalOptions) -> Result<(), OpenError> {
     let free = disk.free_bytes().map_err(io("look at the free space"))?;
     let mut view = MigrationDisk::old(disk);
@@ -97,7 +97,8 @@ fn rewrite<D: Disk>(disk: &mut D, options: &WalOptions) -> Result<(), OpenError>
         bytes += entries.iter().map(|entry| entry.frame.len() as u64 + ENTRY_OVERHEAD).sum::<u64>();
         Ok(())
     })?;
-    // A segment ends up to one frame before its end, and the last one is written in its full length.
+    // A segment ends up to one frame before its end, and the last one is written in its full
+    // length.
     let needed = bytes + bytes / 4 + options.segment_bytes + options.reserve_bytes;
     let no_space = || OpenError::from(MigrationError::NoSpace { needed, free });
     if free < needed {
@@ -110,6 +111,7 @@ fn rewrite<D: Disk>(disk: &mut D, options: &WalOptions) -> Result<(), OpenError>
     }
 }
 
+/// Writes a new log with the term, the vote and the migrated entries of the old one.
 fn copy<D: Disk>(
     old: &Wal<D>,
     hard_state: StoredHardState,
@@ -159,8 +161,8 @@ fn discard<D: Disk>(disk: &mut D) -> std::io::Result<()> {
     new.list("wal")?.iter().try_for_each(|name| new.remove(&format!("wal/{name}")))
 }
 
-/// Puts the new segments in the place of the old ones. The last one is renamed last: as long as it has
-/// its suffix, it shows that the segments with higher numbers are old.
+/// Puts the new segments in the place of the old ones. The last one is renamed last: as long as it
+/// has its suffix, it shows that the segments with higher numbers are old.
 fn replace<D: Disk>(disk: &mut D) -> std::io::Result<()> {
     let mut new = MigrationDisk::new(disk).list("wal")?;
     let Some(last) = new.pop() else { return Ok(()) };

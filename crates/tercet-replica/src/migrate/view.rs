@@ -1,4 +1,7 @@
 //! Two views of a directory, by which the code of the log reads an old log and writes a new one.
+//!
+//! Both logs are in the same folder. The view of the old log drops all writes. The view of the new
+//! log adds a suffix to each name, and shows no other files.
 
 use std::io;
 use std::ops::Range;
@@ -15,7 +18,8 @@ pub(super) struct MigrationDisk<'a, D> {
     is_new: bool,
 }
 
-/// A file of a [`MigrationDisk`]. Opening a log repairs it, so the writes to the old one are dropped.
+/// A file of a [`MigrationDisk`]. Opening a log repairs it, so the writes to the old one are
+/// dropped.
 #[derive(Debug)]
 pub(super) struct ViewFile<F> {
     file: F,

@@ -1,8 +1,11 @@
-//! Makes a survivor's log whole: takes it back from `lost/` if need be, and cuts it at its damage.
+//! Makes a log whole from which a cluster is to be recovered: takes it back from `lost/` if need
+//! be, and cuts it at its damage. Its node is the *survivor*. `lost/` is where a node has moved a
+//! log that it found corrupt.
 //!
 //! A member must never run with a log that was cut, because it would deny entries that it has
-//! acknowledged. So a file states the intent, then the identity becomes a survivor's, and only then is the
-//! log changed. After a crash, the survivor's start finishes the work.
+//! acknowledged. So there are three steps: `begin` states the intent in an empty file, the caller
+//! makes the identity a survivor's, and only then `finish` changes the log. After a crash, the
+//! survivor's start calls `finish` again.
 
 use std::io;
 
@@ -14,6 +17,7 @@ use crate::replica::LOST_DIR;
 /// The log that a survivor goes on with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum SurvivingLog {
+    /// The one in `wal/`.
     Own,
     /// The one that the node set aside when it found it corrupt. It has received no entry since.
     Lost,
@@ -50,7 +54,8 @@ pub(super) fn begin<D: Disk>(disk: &mut D, wanted: Option<SurvivingLog>) -> io::
     disk.sync_dir("")
 }
 
-/// Does what [`begin`] has stated, unless that is done. Returns the damage at which the log was cut.
+/// Does what [`begin`] has stated, unless that is done. Returns the damage at which the log was
+/// cut.
 pub(crate) fn finish<D: Disk>(
     disk: &mut D,
     options: &WalOptions,
@@ -61,10 +66,12 @@ pub(crate) fn finish<D: Disk>(
     let Some(source) = SurvivingLog::ALL.into_iter().find(is_stated) else { return Ok(None) };
     prepare(disk, source).map_err(failed)?;
     let damage = cut_at_damage(disk, options)?;
+    // The work is done, so the file with the intent goes.
     begin(disk, None).map_err(failed)?;
     Ok(damage)
 }
 
+/// Puts the surviving log into `wal/`, and removes the files that were derived from a log.
 fn prepare<D: Disk>(disk: &mut D, source: SurvivingLog) -> io::Result<()> {
     if source == SurvivingLog::Lost {
         for name in disk.list(LOST_DIR)?.into_iter().filter(|name| !name.starts_with("values")) {

@@ -3,7 +3,11 @@
 //! Nobody can know then what the lost nodes had acknowledged, so no node starts a recovery by
 //! itself. An operator decides on it (`tercet recover`), for one directory that no process is
 //! using. One store of the identity makes the node the *survivor* of the next generation
-//! (docs/internals/rejoin.md, "When more than a minority is lost"). The log changes only if it is damaged.
+//! (docs/internals/rejoin.md, "When more than a minority is lost"). The log changes only if it is
+//! damaged.
+//!
+//! A *generation* is the life of a cluster between two recoveries. `survey` shows the operator what
+//! the next one would begin with, and `recover` makes it so.
 
 mod cut;
 
@@ -46,8 +50,8 @@ pub struct Survey {
     pub members: Vec<Member>,
     /// Whether the log has a catalog of streams.
     pub has_streams: bool,
-    /// The streams that lose records which this directory knows to have been committed. Its node had not
-    /// received all copies of their old records.
+    /// The streams that lose records which this directory knows to have been committed. Its node
+    /// had not received all copies of their old records.
     pub losses: Vec<StreamLoss>,
     /// The damage at which a recovery cuts the log. The other fields describe what is left then.
     pub damage: Option<String>,
@@ -116,6 +120,7 @@ pub fn survey<D: Disk>(disk: &mut D, options: WalOptions) -> Result<Survey, Reco
     let own = survey_log(&mut DryRun::of(disk), &options, identity.clone(), SurvivingLog::Own);
     let is_empty = disk.list("wal")?.is_empty()
         || own.as_ref().is_ok_and(|own| own.last.index.0 == 0 && own.damage.is_none());
+    // A node that found its log corrupt has moved it to `lost/`. That log is better than none.
     if identity.state == IdentityState::Quarantined && is_empty {
         return survey_log(&mut DryRun::of(disk), &options, identity, SurvivingLog::Lost).or(own);
     }
@@ -150,8 +155,10 @@ fn survey_log<D: Disk>(
     let base_term = head.map_or(0, |head| head.to().term.0);
     let term = recovered.runs.last().map_or(base_term, |(term, _)| *term);
     // The trimmed records are committed.
-    let (mut last_seq, mut committed_seq) = (first_seq - 1, first_seq - 1);
-    let (mut next, mut marks) = (wal.first_index(), Vec::new());
+    let mut last_seq = first_seq - 1;
+    let mut committed_seq = first_seq - 1;
+    let mut next = wal.first_index();
+    let mut member_changes = Vec::new();
     while next <= wal.last_index() {
         let entries = wal.read(next, wal.last_index(), READ_BYTES);
         for entry in entries.map_err(RecoverError::Log)? {
@@ -159,8 +166,9 @@ fn survey_log<D: Disk>(
             if entry.header.record_count > 0 {
                 last_seq = entry.header.first_seq + u64::from(entry.header.record_count) - 1;
             } else if matches!(entry.header.kind, KIND_MEMBER | KIND_READMIT) {
-                marks.push(entry.clone());
+                member_changes.push(entry.clone());
             }
+            // `values.log` has only committed records. It counts up to its first difference.
             if let Some(known) = &mut values {
                 if known.confirm(&entry)? {
                     committed_seq = last_seq;
@@ -172,7 +180,7 @@ fn survey_log<D: Disk>(
     }
     let last = LogPos::new(term, recovered.last_index);
     let head = wal.head().and_then(|head| Entry::parse(head.content.clone()).ok());
-    let members = Roster::of(&identity, head.as_ref(), &marks).members;
+    let members = Roster::of(&identity, head.as_ref(), &member_changes).members;
     Ok(Survey {
         identity,
         hard_state: recovered.hard_state,
@@ -222,7 +230,8 @@ pub fn recover_without<D: Disk>(
             }
             found => found?,
         };
-    // A founder's file once had all founders, so it lacks one only on purpose.
+    // The founders are the members with which the generation began. A founder's configuration once
+    // named all founders, so it lacks one only on purpose. In any other case a member is required.
     let is_founder = |node| identity.members.contains_key(&node);
     let others = || members.iter().filter(|member| member.node != identity.node);
     let required = others().filter(|member| !is_founder(member.node) || !is_founder(identity.node));

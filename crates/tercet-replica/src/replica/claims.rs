@@ -1,8 +1,12 @@
 //! Calls from the nodes of a running cluster, and the defence against a second log.
 //!
-//! An empty node whose configuration lacks the later members cannot ask them. But they call it. A
-//! node that gets such a call in time joins their cluster. A node that has formed a cluster of its
-//! own by then is *fenced* by their leader's claim: it keeps its files, and serves nothing.
+//! A *call* is a new connection from a peer. It begins with an `Introduction`, in which a leader
+//! *claims* the slots (the node numbers) of its members.
+//!
+//! An empty node whose configuration lacks the later members cannot ask them for their cluster. But
+//! they call it. A node that gets such a call in time joins their cluster. A node that has formed a
+//! cluster of its own by then is *fenced* by their leader's claim: it keeps its files, and serves
+//! nothing.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +17,8 @@ use super::{Replica, ReplicaPhase};
 use crate::error::Fatal;
 use crate::identity::{Identity, IdentityState};
 
-/// The file that marks a fenced directory. It has the id of the fenced log, and the reason in a second
-/// line.
+/// The file that marks a fenced directory. It has the id of the fenced log, and the reason in a
+/// second line.
 const FILE: &str = "fenced";
 /// The most bytes of that file that are read.
 const FILE_BYTES_MAX: usize = 2048;
@@ -41,7 +45,8 @@ impl<D: Disk> Replica<D> {
     /// majority. A single voter claims nothing, so that no stray process can.
     pub fn claimed(&self) -> NodeSet {
         let Some(raft) = self.raft() else { return NodeSet::EMPTY };
-        let (table, heard) = (raft.table(), raft.responsive_voters());
+        let table = raft.table();
+        let heard = raft.responsive_voters();
         let filled = table.slots.iter().filter(|(_, slot)| slot.disk.is_some());
         let has_majority = heard.len() > 1 && table.is_majority(heard);
         filled.filter(|_| has_majority).map(|(node, _)| *node).collect()
@@ -58,7 +63,8 @@ impl<D: Disk> Replica<D> {
         self.fenced.as_deref()
     }
 
-    /// Handles a call from a node whose cluster has the same name, even if the connection is refused.
+    /// Handles a call from a node whose cluster has the same name, even if the connection is
+    /// refused. `disk` names the caller's directory, and `home` is its peer address.
     ///
     /// # Errors
     /// Returns [`Fatal`] if the replica must stop.
@@ -67,7 +73,8 @@ impl<D: Disk> Replica<D> {
         (from, disk, home): (NodeId, Incarnation, &str),
         caller: &Introduction,
     ) -> Result<(), Fatal> {
-        let (me, own) = (self.config.node, self.origin());
+        let me = self.config.node;
+        let own = self.origin();
         let Some(origin) = caller.origin.filter(|_| self.fenced.is_none()) else { return Ok(()) };
         let is_related = own.is_none_or(|own| own == origin);
         let is_claimed = !is_related && self.is_claimed(from, caller);
@@ -103,7 +110,8 @@ impl<D: Disk> Replica<D> {
 
     /// Marks the directory, and returns the error after which the driver opens it again.
     fn fence(&mut self, from: NodeId, home: &str, theirs: u128) -> Fatal {
-        let (me, own) = (self.config.node, self.origin().unwrap_or_default());
+        let me = self.config.node;
+        let own = self.origin().unwrap_or_default();
         let last_seq = self.log().map_or(1, |log| log.encoder.next_seq) - 1;
         let text = format!(
             "this node has begun a second log, and serves nothing: {from} at {home} leads the cluster \

@@ -1,13 +1,16 @@
-//! The tables that follow the end of the log, whether it is committed or not. The streams wait for a commit,
-//! but these cannot: a leader must know that a request is in its log before it has the answer, and a
-//! revocation counts at once.
+//! The tables that follow the end of the log, whether it is committed or not. The streams wait for
+//! a commit, but these cannot: a leader must know that a request is in its log before it has the
+//! answer, and a revocation counts at once.
 //!
-//! So each of them must take part in all that can happen to a log, and this file is the one list of that:
+//! So each of them must take part in all that can happen to a log, and this file is the one list of
+//! that:
 //!
 //! ```text
 //!  note       an entry is appended         truncate   a new leader replaces the end
 //!  repair     a corrupt entry is back      trim       a head replaces the beginning
 //! ```
+//!
+//! A *head* is the entry that says what must still be known of the trimmed entries.
 
 use std::collections::BTreeSet;
 
@@ -21,10 +24,14 @@ use crate::dedup::{LoggedRequest, RequestRecord};
 use crate::log_head::LogHead;
 use crate::revocations::Revocations;
 
+/// The tables that are derived from all entries of the log.
 #[derive(Debug)]
 pub(super) struct Derived {
+    /// The requests in the log, by which a repetition is recognised.
     pub(super) requests: Requests,
+    /// The names of clients that are revoked.
     pub(super) revocations: Revocations,
+    /// The addresses of the members.
     pub(super) addresses: PeerAddresses,
     /// The indexes of the entries that trim the log, as far as this node has not acted on them.
     pub(super) trims: BTreeSet<u64>,

@@ -1,5 +1,5 @@
-//! Makes the bytes of a leader's new entries. They are made once: the same bytes go to all disks and
-//! connections.
+//! Makes the bytes of a leader's new entries. They are made once: the same bytes go to all disks
+//! and connections.
 
 use bytes::BytesMut;
 use tercet_raft::{EntryKind, EntryMeta};
@@ -22,7 +22,7 @@ pub(super) struct EntryEncoder {
     pub(super) time_of_day_ms: u64,
     /// One allocation serves many entries.
     arena: BytesMut,
-    /// A buffer for the label of a request.
+    /// A buffer for the label of a request: the bytes by which a repetition is recognised.
     pub(super) label: Vec<u8>,
 }
 
@@ -33,8 +33,8 @@ impl EntryEncoder {
 
     /// Encodes an entry that was proposed.
     pub(super) fn proposed(&mut self, meta: EntryMeta, index: u64, entry: &NewEntry) -> Entry {
-        let (header, bytes) =
-            (self.header(meta, index, entry.kind, entry.record_count), entry.bytes());
+        let header = self.header(meta, index, entry.kind, entry.record_count);
+        let bytes = entry.bytes();
         if self.arena.capacity() < bytes {
             self.arena.reserve(bytes.max(ARENA_BYTES));
         }

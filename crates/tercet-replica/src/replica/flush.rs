@@ -1,4 +1,11 @@
-//! Writing and syncing what is staged.
+//! Writing and syncing the log. The core's writes are first *staged*: they wait in memory. A
+//! *flush* takes all that is staged to the disk, with one sync:
+//!
+//! ```text
+//!  begin_flush ─► the driver writes and syncs, on any thread ─► end_flush ─► the core: "durable"
+//! ```
+//! The replica takes inputs meanwhile, and stages their writes for the next flush. A flush writes a
+//! *frame* of entries, or else stores a trim or prepares files.
 
 use std::time::Duration;
 
@@ -34,8 +41,8 @@ impl<D: Disk> Replica<D> {
         self.log().map_or(0, |log| log.wal.staged_bytes())
     }
 
-    /// Returns whether requests should wait, because entries arrive faster than segments are made. None of them counts
-    /// as durable until one write has taken all that is staged.
+    /// Returns whether requests should wait, because entries arrive faster than segments are made.
+    /// None of them counts as durable until one write has taken all that is staged.
     pub fn is_draining(&self) -> bool {
         self.log().is_some_and(|log| log.wal.partial_writes() > 1 && !log.space.is_unwritable())
     }
@@ -54,8 +61,8 @@ impl<D: Disk> Replica<D> {
     }
 
     /// Plans the next write of the log. Write and sync it on any thread, and pass the result to
-    /// [`Self::end_flush`]. Until then the replica takes inputs as usual. `None` means that there is
-    /// nothing to write.
+    /// [`Self::end_flush`]. Until then the replica takes inputs as usual. `None` means that there
+    /// is nothing to write.
     ///
     /// # Errors
     /// Returns [`Fatal`] if the replica must stop. The writes that failed were not acknowledged.
@@ -70,14 +77,16 @@ impl<D: Disk> Replica<D> {
             return Ok(None);
         }
         let pending = log.wal.begin_write().map_err(fatal)?;
-        // A frame that is written again has its writes already.
+        // Remember the last write of the core that this frame makes durable. If `unsynced` is set,
+        // the frame is a second attempt, and holds the same writes as the first.
         if pending.as_ref().is_some_and(PlannedWrite::is_frame) && log.unsynced.is_none() {
             log.unsynced = log.staged.take();
         }
         Ok(pending)
     }
 
-    /// Ends a flush. If it made entries durable, informs the core, and applies those that are committed.
+    /// Ends a flush. If it made entries durable, informs the core, and applies those that are
+    /// committed.
     ///
     /// # Errors
     /// Returns [`Fatal`] if the replica must stop. The writes that failed were not acknowledged.
@@ -89,14 +98,17 @@ impl<D: Disk> Replica<D> {
         let Some((log, mut host)) = self.running(now) else { return Ok(()) };
         match log.wal.end_write(completed).map_err(fatal)? {
             WriteResult::Frame => {
-                log.note_write(true, host.effects);
+                let has_space = true;
+                log.note_write(has_space, host.effects);
+                // `values.log` may have been emptied to make room for a trim.
                 log.resume_values();
                 let write = log.unsynced.take().expect("a flush that ends was begun");
                 log.step(&mut host, Input::Durable { write })
             }
             WriteResult::Trim => log.end_trim(&mut host),
             WriteResult::NoSpace => {
-                log.note_write(false, host.effects);
+                let has_space = false;
+                log.note_write(has_space, host.effects);
                 if log.awaits_trim() {
                     log.values.make_room_for_trim();
                 }
@@ -117,9 +129,9 @@ impl<D: Disk> Replica<D> {
     /// Records the duration of a flush, from its write to the end of its sync. The flush ended at
     /// `now`.
     ///
-    /// If the disk has become slow and the followers do clearly better, a leader of the modern profile
-    /// transfers leadership, at most once a minute. Slow means ten times the usual duration, for two
-    /// seconds.
+    /// If the disk has become slow and the followers do clearly better, a leader of the modern
+    /// profile transfers leadership, at most once a minute. Slow means ten times the usual
+    /// duration, for two seconds.
     ///
     /// # Errors
     /// Returns [`Fatal`] if the replica must stop.

@@ -1,4 +1,9 @@
-//! Forming a cluster, and leaving it when it has another generation.
+//! The replica's side of forming a cluster, and of leaving it for another generation.
+//!
+//! A *generation* is the life of a cluster between two recoveries. A node without a cluster follows
+//! `Forming`. A running member only answers: it tells an asking node which cluster it belongs to,
+//! and whether it would give up its log for that of a *survivor*, from which an operator lets the
+//! next generation begin. The last position of the survivor's log is that generation's *floor*.
 
 use tercet_raft::{Incarnation, NodeId, NodeSet, Profile, Time};
 use tercet_wal::Disk;
@@ -11,8 +16,8 @@ use crate::identity::{Generation, IdentityState};
 use crate::io::{Effect, PeerMessage};
 
 impl<D: Disk> Replica<D> {
-    /// Takes an operator's order to form a new cluster of empty nodes. `meant` are the members that the
-    /// operator expects, or none if any will do.
+    /// Takes an operator's order to form a new cluster of empty nodes. `meant` are the members that
+    /// the operator expects, or none if any will do.
     ///
     /// # Errors
     /// Returns [`Fatal`] if the replica must stop.
@@ -35,6 +40,7 @@ impl<D: Disk> Replica<D> {
         }
     }
 
+    /// Sends a message about forming or recovering a cluster to a peer.
     pub(super) fn say(&mut self, to: NodeId, message: FormMessage) {
         let incarnation = self.identity.incarnation;
         let message = PeerMessage::Form { incarnation, message };
@@ -49,11 +55,13 @@ impl<D: Disk> Replica<D> {
         message: FormMessage,
     ) -> Result<(), Fatal> {
         let ReplicaPhase::Running(log) = &mut self.phase else { return Ok(()) };
-        let (own, raft) = (&self.identity, &log.raft);
-        // A leader that cannot commit must not undo a recovery. The paper's commits nothing unasked.
+        let own = &self.identity;
+        let raft = &log.raft;
+        // A leader that cannot commit must not undo a recovery. A leader of the paper's Raft
+        // commits nothing until a client asks, so it counts unless a corrupt entry blocks it.
         let commits = raft.committed_own_term()
             || self.config.profile == Profile::Paper && !raft.is_blocked_by_damage();
-        let core = |begins: &Generation| {
+        let view_for = |begins: &Generation| {
             let floor = begins.floor();
             // A recovery from this directory would cut the log at the same place.
             let is_cut =
@@ -66,11 +74,11 @@ impl<D: Disk> Replica<D> {
         };
         match message {
             FormMessage::Ask { round, begins, .. } => {
-                // The time is longer than a round, so a node that votes in a round does not agree
-                // in it.
+                // A member agrees only after it has heard no leader for this time. It is longer
+                // than a round of questions, so a node that votes in a round does not agree in it.
                 let patience = self.config.election_timeout_max * LEADERLESS_TIMEOUTS;
                 let patience = patience.max(ROUND * 2);
-                let core = core(&begins.unwrap_or_default());
+                let core = view_for(&begins.unwrap_or_default());
                 let consent = log.others.on_ask(now, patience, (from, round), begins, own, core);
                 let standing = Standing::Known {
                     cluster_id: log.cluster_id,
@@ -80,8 +88,8 @@ impl<D: Disk> Replica<D> {
                     slots: raft.table().slots.keys().copied().collect(),
                     consent,
                 };
-                let (incarnation, message) =
-                    (own.incarnation, FormMessage::Answer { round, standing });
+                let incarnation = own.incarnation;
+                let message = FormMessage::Answer { round, standing };
                 let message = PeerMessage::Form { incarnation, message };
                 self.effects.push_back(if self.has_route(from, disk, home) {
                     Effect::Send { to: from, message }
@@ -91,7 +99,7 @@ impl<D: Disk> Replica<D> {
                 Ok(())
             }
             FormMessage::Agreed { round, generation }
-                if log.others.still_agrees((from, round), generation, core(&generation)) =>
+                if log.others.still_agrees((from, round), generation, view_for(&generation)) =>
             {
                 Err(self.give_up(
                     generation,
@@ -129,6 +137,7 @@ impl<D: Disk> Replica<D> {
         }
     }
 
+    /// Carries out the actions that `Forming` has requested.
     pub(super) fn go_on_forming(&mut self, steps: Vec<FormStep>, now: Time) -> Result<(), Fatal> {
         if let Some(FormStep::GiveUp(generation, why)) = steps.last() {
             return Err(self.give_up(*generation, why));

@@ -1,5 +1,9 @@
 //! Background jobs: work on files for which no client and no peer waits. The replica plans one job
-//! at a time, and the driver runs it on any thread. So a slow disk delays the job, and nothing else.
+//! at a time, and the driver runs it on any thread. So a slow disk delays the job, and nothing
+//! else.
+//!
+//! The order is: the entry of a trim, a checkpoint of the table of requests, and the scrubber,
+//! which looks for corrupt entries. After these, `values.log` and the streams take turns.
 
 use tercet_raft::{Index, LogPos, Time};
 use tercet_streams::{FoundRecords, PendingRecords, Reading};
@@ -21,6 +25,7 @@ pub struct PendingJob<F>(BackgroundJob<F>);
 #[derive(Debug)]
 enum BackgroundJob<F> {
     Values(Box<ValuesJob<F>>),
+    /// A store of the encoded table of requests.
     Checkpoint(Vec<u8>),
     /// A read of copies of records for `values.log`.
     Copies(PendingRecords<F>),
@@ -53,7 +58,8 @@ impl<F: DiskFile> PendingJob<F> {
                 JobOutcome::Values(job)
             }
             BackgroundJob::Checkpoint(encoded) => {
-                // An error does no harm: without the checkpoint, the next start reads more of the log.
+                // An error does no harm: without the checkpoint, the next start reads more of the
+                // log.
                 let _ = Checkpoint::store(disk, &encoded);
                 JobOutcome::Checkpoint
             }
@@ -72,6 +78,8 @@ impl<F: DiskFile> PendingJob<F> {
 }
 
 impl<D: Disk> Log<D> {
+    /// Returns the next job for `values.log`, if it is behind. If the entries of its next records
+    /// are trimmed, their relocated copies are read first, which may take several jobs.
     fn begin_values_job(&mut self) -> Option<BackgroundJob<D::File>> {
         if !self.values.is_behind(&self.wal, self.applied) {
             return None;
@@ -100,8 +108,9 @@ impl<D: Disk> Log<D> {
 }
 
 impl<D: Disk> Replica<D> {
-    /// Returns the next job, unless one is running. A driver passes `false` for `writes_values` for a
-    /// few milliseconds after [`Self::needs_values`] became true, so that more lines go into one write.
+    /// Returns the next job, unless one is running. A driver passes `false` for `writes_values` for
+    /// a few milliseconds after [`Self::needs_values`] became true, so that more lines go into one
+    /// write.
     pub fn begin_job(&mut self, now: Time, writes_values: bool) -> Option<PendingJob<D::File>> {
         let ReplicaPhase::Running(log) = &mut self.phase else { return None };
         if log.has_job {
@@ -125,9 +134,10 @@ impl<D: Disk> Replica<D> {
                 let job = log.streams.begin_job(&log.wal, elapsed(now), log.lead());
                 job.map(Box::new).map(BackgroundJob::Streams)
             };
-            match log.was_streams_job {
-                true => values(log).or_else(|| streams(log))?,
-                false => streams(log).or_else(|| values(log))?,
+            if log.was_streams_job {
+                values(log).or_else(|| streams(log))?
+            } else {
+                streams(log).or_else(|| values(log))?
             }
         };
         log.was_streams_job = matches!(job, BackgroundJob::Streams(_));
@@ -168,7 +178,8 @@ impl<D: Disk> Replica<D> {
     /// # Errors
     /// Returns [`Fatal`] if the replica must stop.
     pub fn run_jobs(&mut self, now: Time) -> Result<(), Fatal> {
-        while let Some(job) = self.begin_job(now, true) {
+        let writes_values = true;
+        while let Some(job) = self.begin_job(now, writes_values) {
             let completed = job.run(&mut self.disk);
             self.end_job(now, completed)?;
         }

@@ -1,8 +1,9 @@
-//! Judges whether a node is *behind*: whether commits or reads would have to wait for it. An operator must not
-//! stop another node meanwhile.
+//! Judges whether a node is *behind*: whether commits or reads would have to wait for it. An
+//! operator must not stop another node meanwhile.
 //!
-//! A number of entries does not say that, because an entry has a hundred bytes or a million. So the measures are the
-//! age of the oldest commit that the node lacks, and the bytes after it. Each has two limits, against flapping:
+//! A number of entries does not say that, because an entry has a hundred bytes or a million. So the
+//! measures are the age of the oldest commit that the node lacks, and the bytes after it. Each has
+//! two limits, against flapping:
 //!
 //! ```text
 //!  keeps up ── beyond FALLS_BEHIND, or it starts or connects ──► behind ── within CAUGHT_UP ──► keeps up
@@ -16,9 +17,12 @@ use tercet_wal::Disk;
 
 use super::{Log, Replica};
 
+/// The age and the bytes beyond which a node that has kept up is behind.
 const FALLS_BEHIND: (Duration, u64) = (Duration::from_secs(2), 512 << 20);
+/// The age and the bytes within which a node that was behind keeps up again.
 const CAUGHT_UP: (Duration, u64) = (Duration::from_millis(250), 64 << 20);
-/// One write makes up for so many bytes, however old they are. So slow disks alone put nobody behind.
+/// One write makes up for so many bytes, however old they are. So slow disks alone put nobody
+/// behind.
 const HARMLESS_BYTES: u64 = 256 << 10;
 
 /// The reason why this node is behind.
@@ -32,6 +36,7 @@ pub enum Behind {
     Reading(u64),
 }
 
+/// What a node remembers from one periodic check (`judge_lags`) to the next.
 #[derive(Default, Debug)]
 pub(super) struct Lags {
     /// The highest commit index that a leader has named.
@@ -40,10 +45,12 @@ pub(super) struct Lags {
     history: VecDeque<(Time, u64)>,
     /// The nodes that kept up at the last check, also this one.
     keep_up: NodeSet,
-    /// The verdicts of that check. Only the next one lifts them, so that the wider limits apply from then on.
+    /// The peers that were behind at that check. Only the next check lifts a verdict, because only
+    /// a check puts the node into `keep_up`, where the wider limits apply.
     late_peers: NodeSet,
+    /// The verdict of that check on this node.
     own: Option<Behind>,
-    /// The full peers that have been told the commit index since.
+    /// The peers with full disks that have been told the commit index since.
     told: NodeSet,
 }
 
@@ -52,7 +59,8 @@ impl Lags {
         self.commit = self.commit.max(Some(index));
     }
 
-    /// Returns whether to send an empty `Append` to a full peer. A heartbeat would not tell it how much it lacks.
+    /// Returns whether to send an empty `Append` to a full peer. A heartbeat would not tell it how
+    /// much it lacks.
     pub(super) fn should_tell(&mut self, peer: NodeId) -> bool {
         let is_due = !self.told.contains(peer);
         self.told.insert(peer);
@@ -62,19 +70,23 @@ impl Lags {
     /// Judges a node that has all up to `index`, and lacks so many bytes if that is known.
     fn is_behind(&self, now: Time, node: NodeId, index: u64, bytes: Option<u64>) -> bool {
         let (age, bytes_max) = if self.keep_up.contains(node) { FALLS_BEHIND } else { CAUGHT_UP };
+        // The node is late if it lacks an entry that was committed `age` ago.
         let then =
             self.history.iter().rfind(|(at, _)| now.since(*at) >= age).or(self.history.front());
         let is_late = index < then.map(|(_, commit)| *commit).or(self.commit).unwrap_or(0);
-        bytes.map_or(is_late, |bytes| bytes > if is_late { HARMLESS_BYTES } else { bytes_max })
+        let bytes_allowed = if is_late { HARMLESS_BYTES } else { bytes_max };
+        bytes.map_or(is_late, |bytes| bytes > bytes_allowed)
     }
 }
 
-/// Returns the last index on a peer's disk. Until it has answered, a new leader knows only what it lacks at least.
+/// Returns the last index on a peer's disk. Until it has answered, a new leader knows only what it
+/// lacks at least.
 pub(super) fn stored_on(peer: &PeerStatus) -> u64 {
     if peer.matched > Index::ZERO { peer.matched.0 } else { peer.next.prev().0 }
 }
 
 impl<D: Disk> Log<D> {
+    /// Records the commit index, and judges this node and its peers anew.
     pub(super) fn judge_lags(&mut self, now: Time, connected: NodeSet) {
         if self.lead().is_some() || self.lags.commit.is_some() {
             self.lags.note_commit(self.raft.commit().0);
@@ -84,13 +96,24 @@ impl<D: Disk> Log<D> {
         while history.get(1).is_some_and(|(at, _)| now.since(*at) >= FALLS_BEHIND.0) {
             history.pop_front();
         }
-        (self.lags.late_peers, self.lags.own, self.lags.told) = Default::default();
-        let (peers, own) = (self.peer_lags(now), self.behind(now));
-        let judged = |is_behind| peers.iter().filter(move |it| it.2 == is_behind).map(|it| it.0);
-        let keep_up = judged(false).filter(|peer| connected.contains(*peer));
-        self.lags.keep_up = keep_up.chain(own.is_none().then_some(self.raft.node())).collect();
-        (self.lags.late_peers, self.lags.own) =
-            (judged(true).collect(), own.filter(|it| *it != Behind::Unknown));
+        // The old verdicts go first, because `peer_lags` and `behind` would repeat them.
+        self.lags.late_peers = NodeSet::EMPTY;
+        self.lags.own = None;
+        self.lags.told = NodeSet::EMPTY;
+        let peers = self.peer_lags(now);
+        let own = self.behind(now);
+        self.lags.keep_up = NodeSet::EMPTY;
+        for (peer, _, is_behind) in peers {
+            if is_behind {
+                self.lags.late_peers.insert(peer);
+            } else if connected.contains(peer) {
+                self.lags.keep_up.insert(peer);
+            }
+        }
+        if own.is_none() {
+            self.lags.keep_up.insert(self.raft.node());
+        }
+        self.lags.own = own.filter(|why| *why != Behind::Unknown);
     }
 
     fn peer_lags(&self, now: Time) -> Vec<(NodeId, u64, bool)> {
@@ -109,12 +132,17 @@ impl<D: Disk> Log<D> {
     }
 
     fn behind(&self, now: Time) -> Option<Behind> {
-        let (node, own) = (self.raft.node(), self.lead().map(|_| self.raft.commit().0));
-        let Some(commit) = self.lags.commit.max(own) else { return Some(Behind::Unknown) };
+        let node = self.raft.node();
+        let commit_as_leader = self.lead().map(|_| self.raft.commit().0);
+        let Some(commit) = self.lags.commit.max(commit_as_leader) else {
+            return Some(Behind::Unknown);
+        };
         let bytes = (commit <= self.wal.last_index()).then(|| self.wal.bytes_after(self.applied));
+        // The catalog trails the applied index while it reads the log. It can be ahead if it came
+        // from a checkpoint or from a leader.
         let seen = self.streams.catalog().index();
         // A leader commits without its own disk, and hands over if that stays slow.
-        if own.is_none()
+        if commit_as_leader.is_none()
             && (self.applied < seen || self.lags.is_behind(now, node, self.applied, bytes))
         {
             return Some(Behind::Receiving(commit.max(seen).saturating_sub(self.applied)));

@@ -1,7 +1,7 @@
 //! Lets the streams work in the background: retention, compaction, cleaning and checkpoints.
 //!
-//! The streams know nothing of Raft. So twenty times a second, a leader describes its situation to them as
-//! plain numbers, and hands what they propose to the core:
+//! The streams know nothing of Raft. So twenty times a second, a leader describes its situation to
+//! them as plain numbers, and hands what they propose to the core:
 //!
 //! ```text
 //!  NodeView { the slowest member has entry 700, no disk is full, … }  ─►  Proposal::Trim { last: 500 }
@@ -44,9 +44,11 @@ impl<D: Disk> Replica<D> {
     /// Requests the checkpoints for a clean stop. Returns whether a job still has to store one.
     pub fn checkpoint_for_stop(&mut self, now: Time) -> bool {
         let Some((log, host)) = self.running(now) else { return false };
+        // No answer is held back any longer to slow its writer.
         log.waiters.release(now, |_| false, host.effects);
         let requests = &mut log.derived.requests;
-        if log.streams.checkpoint_early(&log.wal, elapsed(now), log.space.is_full(), true) {
+        let is_stopping = true;
+        if log.streams.checkpoint_early(&log.wal, elapsed(now), log.space.is_full(), is_stopping) {
             requests.request_checkpoint();
         }
         let has_requests = requests.needs_checkpoint(log.applied, host.config.wal.segment_bytes);
@@ -67,7 +69,9 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// Does what is due for the streams from time to time.
+    /// Does what is due for the streams from time to time. It gives the answers that were held back
+    /// to slow their writers, and lets the streams catch up with the log. When they are ready, it
+    /// proposes what they plan.
     pub(super) fn maintain(&mut self, host: &mut NodeParts<'_, D>) -> Result<(), Fatal> {
         self.waiters.release(host.now, |hold| self.streams.is_held(hold), host.effects);
         self.stamp_quiet_log(host)?;
@@ -85,7 +89,8 @@ impl<D: Disk> Log<D> {
         } else if let Err(failure) = ticked.is_ready {
             return Err(failure.into());
         }
-        let (is_ready, catalog) = (matches!(ticked.is_ready, Ok(true)), self.streams.catalog());
+        let is_ready = matches!(ticked.is_ready, Ok(true));
+        let catalog = self.streams.catalog();
         if !catalog.is_plain() && self.raft.faulty_count() > 0 {
             // A catalog has seen only committed entries.
             let pos = LogPos::new(catalog.term(), catalog.index());
@@ -96,6 +101,7 @@ impl<D: Disk> Log<D> {
         }
         self.timers.transfer_at = None;
         let view = self.view(host);
+        // A sweep removes what is idle or unfinished. It comes before all other plans.
         let proposals = match self.lead().and_then(|lead| self.streams.sweep(&lead, &view)) {
             Some(sweep) => vec![sweep],
             None => self.streams.plan(&self.wal, view),
@@ -103,8 +109,10 @@ impl<D: Disk> Log<D> {
         self.propose_all(host, proposals)
     }
 
+    /// Describes the situation of this node to the streams.
     fn view(&self, host: &NodeParts<'_, D>) -> NodeView {
         let peers = self.raft.stored_on_peers().into_iter();
+        // The slowest peer is sought among those that get records: a full disk may be spared them.
         let awaited =
             peers.filter(|(peer, _)| host.connected.contains(*peer) && !self.spares(*peer));
         NodeView {
@@ -155,6 +163,7 @@ impl<D: Disk> Log<D> {
         host: &mut NodeParts<'_, D>,
         proposals: Vec<Proposal>,
     ) -> Result<(), Fatal> {
+        // Entries with copies of records wait here for the entry that they must be appended with.
         let mut group = Vec::new();
         for proposal in proposals {
             let entry = match proposal {
@@ -166,7 +175,7 @@ impl<D: Disk> Log<D> {
                 Proposal::Trim { last, .. } if last < self.wal.first_index() => break,
                 Proposal::Trim { last, corrupt } => return self.plan_trim(host, last, corrupt),
             };
-            let body_bytes = group.iter().fold(entry.bytes(), |sum, it| sum + it.bytes())
+            let body_bytes = group.iter().fold(entry.bytes(), |sum, earlier| sum + earlier.bytes())
                 - tercet_wal::ENTRY_HEADER_BYTES;
             if entry.kind == KIND_RELOCATE
                 && !self.streams.has_space_for_copies(&self.wal, self.space.is_full(), body_bytes)
@@ -182,8 +191,8 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Transfers leadership if this leader cannot decide on requests for long. Without its checkpoint it may
-    /// have to read its whole log, while a follower is ready.
+    /// Transfers leadership if this leader cannot decide on requests for long. Without its
+    /// checkpoint it may have to read its whole log, while a follower is ready.
     fn step_aside(&mut self, host: &mut NodeParts<'_, D>) -> Result<(), Fatal> {
         let can_hand_over = host.config.profile == Profile::Modern && self.raft.member_count() > 1;
         let due = self.timers.transfer_at.take().unwrap_or(host.now.after(READY_TIMEOUT));
@@ -199,10 +208,11 @@ impl<D: Disk> Log<D> {
         self.step(host, Input::TransferLeadership { to: None })
     }
 
-    /// Appends a no-op now and then while records wait for a limit of age. Only entries carry the log time, so
-    /// each restart would make the records of a quiet log younger.
+    /// Appends a no-op now and then while records wait for a limit of age. Only entries carry the
+    /// log time, so each restart would make the records of a quiet log younger.
     fn stamp_quiet_log(&mut self, host: &mut NodeParts<'_, D>) -> Result<(), Fatal> {
-        let (unlogged, (shortest, longest)) = (self.log_clock.unlogged(host.now), STAMP_INTERVAL);
+        let unlogged = self.log_clock.unlogged(host.now);
+        let (shortest, longest) = STAMP_INTERVAL;
         let is_idle = self.lead().is_some() && self.applied == self.wal.last_index();
         if !is_idle || unlogged < shortest || host.now < self.timers.stamp_at {
             return Ok(());
@@ -210,8 +220,9 @@ impl<D: Disk> Log<D> {
         self.timers.stamp_at = host.now.after(shortest);
         let age = self.streams.shortest_age(host.config.retention.age, host.config.group_retention);
         let is_due = age.is_some_and(|age| unlogged >= (age / STAMPS_PER_AGE).min(longest));
-        // The last bytes of a full disk are for votes and trims.
-        if is_due && self.wal.has_space_for(1, 0, true) {
+        // The last bytes of a full disk are for votes and trims, so the no-op may not use them.
+        let counts_as_records = true;
+        if is_due && self.wal.has_space_for(1, 0, counts_as_records) {
             self.step(host, Input::AppendNoop)?;
         }
         Ok(())

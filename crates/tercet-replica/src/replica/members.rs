@@ -1,9 +1,13 @@
 //! Members that an operator changes, and where they live.
 //!
-//! The core knows the slots and the disks (`tercet_raft::Table`). The peer addresses are known here.
-//! Both are functions of the log: an address comes from the last Member entry of its slot, and
-//! otherwise from this node's configuration. The first Member entry also has the addresses of the
-//! founders, so that the configuration of a node that joins need not name them all.
+//! The core knows the slots and the disks (`tercet_raft::Table`). The peer addresses are known
+//! here. Both are functions of the log: an address comes from the last Member entry of its slot,
+//! and otherwise from this node's configuration. The first Member entry also has the addresses of
+//! the founders, so that the configuration of a node that joins need not name them all.
+//!
+//! A *slot* is a member's number, and its *disk* is the data directory that fills it. A disk is
+//! *out* when the log has taken it from its slot. The *founders* are the first members. A
+//! *stranger* is a machine that asks for a slot from another address than the slot has.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -26,7 +30,8 @@ use crate::request::{ADDRESS_BYTES_MAX, MemberRequest};
 const VOTERS_MAX: usize = 7;
 /// The maximum number of members.
 const MEMBERS_MAX: usize = 15;
-/// In a Member entry, this byte precedes the slot and the address of another member. UTF-8 never has it.
+/// In a Member entry, this byte precedes the slot and the address of another member. UTF-8 never
+/// has it.
 const NEXT_ADDRESS: u8 = 0xff;
 
 /// After its last message, a stranger is still reported for this time.
@@ -41,8 +46,8 @@ pub(crate) struct PeerAddresses {
     floor: u64,
     /// The addresses that trimmed entries gave.
     trimmed: BTreeMap<NodeId, String>,
-    /// The addresses that each Member entry of the log gave, by index. `None` takes the slot's address
-    /// away.
+    /// The addresses that each Member entry of the log gave, by index. `None` takes the slot's
+    /// address away.
     changes: BTreeMap<u64, Vec<(NodeId, Option<String>)>>,
     /// For each slot, the address from which another machine asked for it last, and when.
     strangers: BTreeMap<NodeId, (String, Time)>,
@@ -64,6 +69,7 @@ impl PeerAddresses {
             return;
         }
         let EntryKind::Member { node, state, .. } = kind_of(entry) else { return };
+        // The addresses follow three bytes: the slot, its state, and whether its disk is out.
         let mut parts = entry.body()[3..].split(|byte| *byte == NEXT_ADDRESS);
         let own = parts.next().map(|address| (node, address));
         let others = parts.filter_map(|part| Some((NodeId::new(*part.first()?)?, &part[1..])));
@@ -138,9 +144,9 @@ impl PeerAddresses {
 }
 
 impl<D: Disk> Replica<D> {
-    /// Contacts all peers if this node has no vote and hears no leader. A node learns of its removal
-    /// only in reply to a message. Voters campaign, but a learner would stay silent, and nobody
-    /// answers an empty machine that is no member.
+    /// Contacts all peers if this node has no vote and hears no leader. A node learns of its
+    /// removal only in reply to a message. Voters campaign, but a learner would stay silent, and
+    /// nobody answers an empty machine that is no member.
     pub(super) fn ask_if_removed(&mut self, now: Time) {
         let ReplicaPhase::Running(log) = &mut self.phase else { return };
         if log.raft.is_in_touch() {
@@ -170,8 +176,8 @@ impl<D: Disk> Log<D> {
     }
 
     /// Returns whether a quarantined node lives elsewhere than the member in its slot. If a machine
-    /// was replaced and still lives, the two must not take the slot from each other in turns. A disk
-    /// that fills the slot is welcome from anywhere.
+    /// was replaced and still lives, the two must not take the slot from each other in turns. A
+    /// disk that fills the slot is welcome from anywhere.
     pub(super) fn lives_elsewhere(&self, from: NodeId, home: &str, envelope: &Envelope) -> bool {
         matches!(envelope.message, Message::Rejoin | Message::LearnerReply { .. })
             && !self.raft.table().is_filled_by(from, envelope.from_incarnation)
@@ -240,9 +246,9 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// Returns the reply to a message from a disk that is out. Its node has to end if the slot is gone
-    /// or lives elsewhere. Followers report that, too: the node may never have heard of the leader.
-    /// Otherwise the node has to rejoin, and the leader reaches it at the slot's address.
+    /// Returns the reply to a message from a disk that is out. Its node has to end if the slot is
+    /// gone or lives elsewhere. Followers report that, too: the node may never have heard of the
+    /// leader. Otherwise the node has to rejoin, and the leader reaches it at the slot's address.
     pub(super) fn report_out(
         &self,
         own: Incarnation,
@@ -261,11 +267,12 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// Decides how a leader handles a request to change a member. A request that asks for what is so
-    /// already succeeds.
+    /// Decides how a leader handles a request to change a member. A request that asks for what is
+    /// so already succeeds.
     pub(super) fn consider_member(&self, request: &MemberRequest) -> Result<Decision, MemberError> {
         // The entry that made it so may still be uncommitted.
-        let (index, first_seq) = (self.raft.last_change().0, self.encoder.next_seq);
+        let index = self.raft.last_change().0;
+        let first_seq = self.encoder.next_seq;
         Ok(match self.change_for(request)? {
             Some((state, fresh)) => Decision::Change { node: request.node(), state, fresh },
             None => Decision::Known(RequestRecord { index, first_seq, ..RequestRecord::default() }),
@@ -289,11 +296,13 @@ impl<D: Disk> Log<D> {
                 .find(|other| self.derived.addresses.of(*other).as_deref() == Some(address));
             taken_by.map_or(Ok(()), |by| Err(MemberError::AddressTaken { by }))
         };
+        let set_state = |state: SlotState| Some((state, false));
+        let with_disk_out = |state: SlotState| Some((state, true));
         match (request, slot) {
             (MemberRequest::Add { address, is_learner, .. }, None) => {
                 check_address(address)?;
                 check_count(table, *is_learner)?;
-                Ok(Some((if *is_learner { SlotState::Learner } else { SlotState::Joining }, false)))
+                Ok(set_state(if *is_learner { SlotState::Learner } else { SlotState::Joining }))
             }
             (MemberRequest::Add { address, .. }, Some(slot)) if !is_at(address) => {
                 Err(if slot.disk.is_some() {
@@ -304,8 +313,8 @@ impl<D: Disk> Log<D> {
             }
             (MemberRequest::Add { is_learner, .. }, Some(slot)) => match (slot.state, is_learner) {
                 (SlotState::Learner, false) => {
-                    check_count(table, false)?;
-                    Ok(Some((SlotState::Joining, false)))
+                    check_count(table, *is_learner)?;
+                    Ok(set_state(SlotState::Joining))
                 }
                 (SlotState::Learner, true) | (SlotState::Joining | SlotState::Voter, false) => {
                     Ok(None)
@@ -316,8 +325,8 @@ impl<D: Disk> Log<D> {
             },
             (MemberRequest::Remove { .. }, None) if self.last_change_of(node).is_some() => Ok(None),
             (_, None) => Err(MemberError::NotAMember),
-            // A new machine at the same address takes the place by itself. Success would say that the
-            // machine which runs there is out.
+            // A new machine at the same address takes the place by itself. Success would say that
+            // the machine which runs there is out.
             (MemberRequest::Replace { address, even_if_alive: true, .. }, Some(slot))
                 if is_at(address)
                     && slot.disk.is_some()
@@ -335,17 +344,17 @@ impl<D: Disk> Log<D> {
                 if !even_if_alive && self.is_heard(node) {
                     return Err(MemberError::StillAlive);
                 }
-                Ok(Some((slot.state, true)))
+                Ok(with_disk_out(slot.state))
             }
             (MemberRequest::Move { address, .. }, Some(slot)) => {
                 check_address(address)?;
-                Ok(Some((slot.state, false)))
+                Ok(set_state(slot.state))
             }
             (MemberRequest::Remove { .. }, Some(_)) => {
                 if table.voters().iter().all(|voter| voter == node) {
                     return Err(MemberError::LastVoter);
                 }
-                Ok(Some((SlotState::Gone, false)))
+                Ok(set_state(SlotState::Gone))
             }
         }
     }
@@ -392,6 +401,7 @@ fn check_count(table: &Table, is_learner: bool) -> Result<(), MemberError> {
 /// The entries of a log that change the members, as a start finds them.
 #[derive(Debug, Default)]
 pub(super) struct FoundChanges {
+    /// The changes that can be read.
     pub(super) kinds: BTreeMap<Index, EntryKind>,
     /// The changes whose entries are corrupt.
     pub(super) unread: BTreeSet<Index>,

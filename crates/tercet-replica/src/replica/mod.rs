@@ -1,11 +1,15 @@
 //! The replica: everything that happens between the arrival of a message and its answer.
 //!
 //! A public function that takes an input steps the core and carries out the core's outputs. Writes
-//! are only staged at first. [`Replica::begin_flush`] plans the write of everything that is staged. The
-//! driver carries it out on another thread. [`Replica::end_flush`] then informs the core, and applies
-//! the entries that are committed. Meanwhile the driver sends messages and takes inputs. So a leader's
-//! entries are in flight to the followers while its own disk writes them, and no heartbeat waits for a
-//! disk.
+//! are only staged at first. [`Replica::begin_flush`] plans the write of everything that is staged.
+//! The driver carries it out on another thread. [`Replica::end_flush`] then informs the core, and
+//! applies the entries that are committed. Meanwhile the driver sends messages and takes inputs. So
+//! a leader's entries are in flight to the followers while its own disk writes them, and no
+//! heartbeat waits for a disk.
+//!
+//! `Replica` is the node: its identity, its disk and its connections. Until it knows its cluster,
+//! it is *forming*. Then it has a `Log`, which holds all that the cluster shares. The *core* is
+//! Raft. Results wait as `Effect`s until the driver polls them.
 
 mod claims;
 mod clean;
@@ -89,6 +93,9 @@ const FILES_INTERVAL: Duration = Duration::from_millis(50);
 /// that its generation ends.
 const LEADERLESS_TIMEOUTS: u32 = 10;
 
+/// The size of the entries that `logged` reads at a time, in bytes.
+const READ_BYTES: u64 = 1 << 20;
+
 /// The data that belongs to the current input of the core.
 #[derive(Debug, Default)]
 struct Incoming {
@@ -104,6 +111,8 @@ struct Incoming {
 /// records in them, and everything that waits for an entry. A node that knows no cluster has none.
 #[derive(Debug)]
 struct Log<D: Disk> {
+    /// The id of the cluster. Each generation has its own: a recovery or a restore begins a new
+    /// one.
     cluster_id: u128,
     /// The knowledge of this node about other generations.
     others: OtherGenerations,
@@ -114,21 +123,30 @@ struct Log<D: Disk> {
     peer_versions: PeerVersions,
     raft: Raft,
     wal: Wal<D>,
+    /// Writes `values.log`.
     values: ValuesWriter<D>,
-    /// A read for `values.log` that a job has brought forward.
+    /// An unfinished read of relocated records for `values.log`. The next job continues it.
     copies: Option<Box<Reading>>,
     streams: Streams<D::File>,
+    /// The requests, revocations, addresses and trims in the log.
     derived: Derived,
+    /// The last request of each connection, so that none overtakes another.
     orders: Orders,
     log_clock: LogClock,
     encoder: EntryEncoder,
+    /// The submits and reads that wait for an entry.
     waiters: Waiters,
+    /// The refusals that wait for the proof that this leader's log is current.
     refusals: Refusals,
+    /// What is known of entries that followers cannot decode.
     rejections: Rejections,
+    /// The reads from the disk that messages to peers wait for.
     peer_reads: PeerReads<D::File>,
+    /// The search for corrupt entries, and their intact copies.
     repairs: RepairSearch,
     /// A head from the leader, with its position, on which this node has not acted.
     offered_head: Option<(LogPos, Entry)>,
+    /// A leader's next trim, while a job makes its entry.
     planned_trim: trim::PlannedTrim,
     /// The last applied index. Readers see the records up to this entry.
     applied: u64,
@@ -140,10 +158,14 @@ struct Log<D: Disk> {
     has_job: bool,
     /// Whether the last one was for streams. They take turns with the others.
     was_streams_job: bool,
+    /// Which disks are full.
     space: Space,
+    /// Which nodes are behind.
     lags: Lags,
+    /// Whether this node's disk has become slow.
     health: DiskHealth,
     timers: Timers,
+    /// When `check` is due.
     check_files_at: Time,
 }
 
@@ -169,6 +191,7 @@ pub struct Replica<D: Disk> {
     phase: ReplicaPhase<D>,
     effects: VecDeque<Effect>,
     connected: NodeSet,
+    /// The addresses from which peers have called.
     routing: Routing,
     /// The reason why this node serves nothing; see `claims.rs`.
     fenced: Option<String>,
@@ -356,9 +379,12 @@ impl<D: Disk> Replica<D> {
         if self.fenced.is_some() {
             return Ok(());
         }
+        // A peer that has moved is answered at its new address.
         if let Some(disk) = self.disk_to_follow(from, &message) {
             self.routing.note_caller(from, disk, home);
         }
+        // The node takes over a higher version of its cluster, and ignores a program that is too
+        // old.
         if let PeerMessage::Raft { cluster_id, versions, .. } = message
             && self.log().is_some_and(|log| log.cluster_id == cluster_id)
             && !self.on_versions(now, from, versions)?
@@ -375,6 +401,7 @@ impl<D: Disk> Replica<D> {
                 self.go_on_forming(steps, now)
             }
             (PeerMessage::Form { incarnation, message }, ReplicaPhase::Running(log)) => {
+                // A sender whose directory the log has taken out of the cluster is told so.
                 if matches!(message, FormMessage::Ask { .. }) && log.raft.is_surely_out(incarnation)
                 {
                     self.effects.extend(log.report_out(
@@ -388,8 +415,8 @@ impl<D: Disk> Replica<D> {
                 self.tick(now)?;
                 self.on_form_message(now, (from, incarnation, home), message)
             }
-            // A node that does not belong to a running cluster takes no part in Raft. But this one may
-            // be the new machine of a member, and all nodes in its configuration may be gone.
+            // A node that does not belong to a running cluster takes no part in Raft. But this one
+            // may be the new machine of a member, and all nodes in its configuration may be gone.
             (PeerMessage::Raft { .. }, ReplicaPhase::Forming(forming)) => {
                 forming.hear_of(from);
                 Ok(())
@@ -472,7 +499,9 @@ impl<D: Disk> Replica<D> {
             ReplicaPhase::Running(log) => {
                 log.peer_reads.cancel(peer);
                 log.peer_versions.forget(peer);
-                log.space.note_peer(peer, false);
+                // Only a connected peer counts as full.
+                let is_full = false;
+                log.space.note_peer(peer, is_full);
                 self.step(now, Input::LinkLost { peer })
             }
         }
@@ -561,7 +590,7 @@ impl<D: Disk> Replica<D> {
         let last = log.wal.last_index();
         let mut next = from.max(log.wal.first_index());
         while next <= last && logged.len() < limit {
-            let read = match log.wal.read(next, last, 1 << 20) {
+            let read = match log.wal.read(next, last, READ_BYTES) {
                 Err(WalError::Faulty { index, .. }) => {
                     let term = log.raft.term_at(Index(index)).map_or(0, |term| term.0);
                     logged.push(LoggedEntry { index, term, content: LoggedContent::Damaged });
@@ -573,7 +602,8 @@ impl<D: Disk> Replica<D> {
             for entry in read {
                 next = entry.header.index + 1;
                 if logged.len() < limit {
-                    let appends = || self.inspect(|it| it.appends_in(&entry)).unwrap_or_default();
+                    let appends =
+                        || self.inspect(|catalog| catalog.appends_in(&entry)).unwrap_or_default();
                     logged.push(logged_entry(&entry, appends)?);
                 }
             }
@@ -623,8 +653,8 @@ impl<D: Disk> Replica<D> {
 }
 
 impl<D: Disk> Log<D> {
-    /// Does what is due every [`FILES_INTERVAL`]. It begins with the checks whether another program has changed
-    /// the node's files, and whether the disk is full.
+    /// Does what is due every [`FILES_INTERVAL`]. It begins with the checks whether another program
+    /// has changed the node's files, and whether the disk is full.
     fn check(&mut self, host: &mut NodeParts<'_, D>) -> Result<(), Fatal> {
         self.check_files_at = host.now.after(FILES_INTERVAL);
         self.others.forget(host.now);

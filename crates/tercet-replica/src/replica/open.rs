@@ -1,4 +1,17 @@
 //! Opening a node's directory, forming the cluster, and starting Raft.
+//!
+//! The file `identity` says what the node is, and so how it starts:
+//!
+//! | the node is | it starts by |
+//! | --- | --- |
+//! | without a cluster | asking its peers (`Forming`) |
+//! | a voter | running Raft on its log |
+//! | quarantined: it has lost its state | running Raft without a vote, until it is readmitted |
+//! | a survivor: a recovery begins with its log | asking its peers to join that |
+//!
+//! A node whose log is missing or corrupt must not vote as if it remembered its promises. So it
+//! stores its quarantine and a new *incarnation*, the random number of its directory. Only then
+//! does it move the old files to `lost/`.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -67,6 +80,7 @@ impl<D: Disk> Replica<D> {
         now: Time,
     ) -> Result<Self, OpenError> {
         let mut effects = VecDeque::new();
+        // A restored directory has no identity of its own yet.
         adopt_restored(&mut disk, &config, random)?;
         let has_log = !disk.list("wal").map_err(io("list wal"))?.is_empty();
         let (found, mut lost) = match Identity::load(&mut disk) {
@@ -86,7 +100,7 @@ impl<D: Disk> Replica<D> {
         let (mut identity, mut identity_count) = match found {
             Some((mut identity, mut count)) => {
                 check_identity(&identity, &config)?;
-                // A page has no old directories, and should not load the code for them.
+                // A web page has no old directories, and should not load the code for them.
                 if cfg!(not(target_family = "wasm")) && identity.migration != Migration::Done {
                     migrate::run(&mut disk, &config.wal, &mut identity, &mut count)?;
                     effects.push_back(Effect::info("the directory of release 0.1.0 is migrated"));
@@ -105,14 +119,15 @@ impl<D: Disk> Replica<D> {
                 }
                 let name = config.cluster_name.clone();
                 let mut identity = Identity::new(config.node, Incarnation(random()), name);
-                // A node with the remains of a log was a member once. Without a log, the node cannot
-                // know that, and asks all peers.
+                // A node with the remains of a log was a member once. Without a log, the node
+                // cannot know that, and asks all peers.
                 if lost.is_some() {
                     identity.state = IdentityState::Quarantined;
                 }
                 (identity, 0)
             }
         };
+        // A node that has begun a second log of a running cluster is fenced: it serves nothing.
         let fenced = read_mark(&mut disk, &identity, config.cluster_id.is_some());
         if let Some(why) = fenced.map_err(io("read the file fenced"))? {
             let mut replica = Self::unformed(disk, config, (identity, identity_count), random, now);
@@ -161,7 +176,7 @@ impl<D: Disk> Replica<D> {
             identity.store(&mut disk, identity_count)?;
         }
         if lost.is_some() {
-            identity_count = settle(&mut disk, &mut identity, identity_count)?;
+            identity_count = set_remains_aside(&mut disk, &mut identity, identity_count)?;
         }
         let mut replica = Self::unformed(disk, config, (identity, identity_count), random, now);
         replica.effects = effects;
@@ -186,8 +201,8 @@ impl<D: Disk> Replica<D> {
             forming.forms_unasked = replica.config.forms_unasked;
             forming.version_max = replica.config.version_max;
             forming.joins = replica.config.cluster_id;
-            let (listens, is_new) =
-                (replica.config.listens, replica.identity.generation.number == 0);
+            let listens = replica.config.listens;
+            let is_new = replica.identity.generation.number == 0;
             forming.listens_until = (is_new && !listens.is_zero()).then(|| now.after(listens));
             let steps = forming.begin();
             replica.phase = ReplicaPhase::Forming(Box::new(forming));
@@ -206,6 +221,7 @@ impl<D: Disk> Replica<D> {
     ) -> Self {
         let without_cluster = Identity { cluster_id: None, ..identity.clone() };
         Self {
+            // The core counts up from here, so the highest of the 64 bits stays clear.
             first_question: (random() >> 65) as u64,
             phase: ReplicaPhase::Forming(Box::new(Forming::new(
                 without_cluster,
@@ -276,8 +292,8 @@ impl<D: Disk> Replica<D> {
         Ok(())
     }
 
-    /// Returns the log with which a founder begins: its restored one if the generation begins with the
-    /// same, and otherwise an empty one.
+    /// Returns the log with which a founder begins: its restored one if the generation begins with
+    /// the same, and otherwise an empty one.
     fn first_log(&mut self, identity: &Identity) -> Result<(Wal<D>, RecoveredLog), OpenError> {
         let Identity { restored, generation, .. } = identity;
         if restored.is_some() && *restored == generation.digest() {
@@ -295,7 +311,8 @@ impl<D: Disk> Replica<D> {
         Ok((Wal::create(&mut self.disk, self.config.wal.clone())?, RecoveredLog::default()))
     }
 
-    /// Starts Raft with this log.
+    /// Starts Raft with this log. If it was trimmed, its *head* says what must still be known of
+    /// the trimmed entries.
     pub(super) fn run(
         &mut self,
         (wal, recovered): (Wal<D>, RecoveredLog),
@@ -308,8 +325,8 @@ impl<D: Disk> Replica<D> {
             self.effects.push_back(Effect::notice(Level::Info, NoticeKind::TornTail, text));
         }
         let mut head = trimmed_head(&wal)?;
-        let (base, first_seq) =
-            head.as_ref().map_or((LogPos::ORIGIN, 1), |head| (head.to(), head.next_seq));
+        let base = head.as_ref().map_or(LogPos::ORIGIN, LogHead::to);
+        let first_seq = head.as_ref().map_or(1, |head| head.next_seq);
         let start = LogStart::of(head.as_ref());
         let catalog = head.as_mut().and_then(|head| head.catalog.take());
         let is_trim = |(index, kind): &(u64, u8)| (*kind == KIND_TRIM).then_some(*index);
@@ -322,6 +339,7 @@ impl<D: Disk> Replica<D> {
             generation: self.identity.generation.number,
             versions: self.versions(),
             peer_versions: PeerVersions::default(),
+            // This core is replaced below, when the changes of the members have been read.
             raft: Raft::new(self.raft_config(), tercet_raft::Recovered::default(), now),
             derived: Derived {
                 requests: Requests::new(self.config.request_bytes_max),
@@ -357,10 +375,11 @@ impl<D: Disk> Replica<D> {
         // If the checkpoint cannot be read, the log is read instead.
         let checkpoint = Checkpoint::load(&mut self.disk).unwrap_or(None);
         let table = head.as_ref().map(|head| head.table.clone()).unwrap_or_default();
-        let changes = log.recall(now, checkpoint, head, &recovered.marks)?;
+        let changes = log.read_at_start(now, checkpoint, head, &recovered.marks)?;
         let faulty: BTreeSet<Index> = log.wal.faulty().map(|(index, _)| Index(index)).collect();
-        let (first_faulty, torn, marks) =
-            (faulty.first().copied(), recovered.torn_entries, recovered.marks);
+        let first_faulty = faulty.first().copied();
+        let torn = recovered.torn_entries;
+        let marks = recovered.marks;
         let recovered = tercet_raft::Recovered {
             hard_state: tercet_raft::HardState {
                 term: tercet_raft::Term(recovered.hard_state.term),
@@ -438,8 +457,9 @@ impl<D: Disk> Replica<D> {
 }
 
 impl<D: Disk> Log<D> {
-    /// Returns whether this node has no peer to ask about torn entries, and can prove that no client got an
-    /// answer for them. That `values.log` lacks them proves nothing: it is written after the answer.
+    /// Returns whether this node has no peer to ask about torn entries, and can prove that no
+    /// client got an answer for them. That `values.log` lacks them proves nothing: it is written
+    /// after the answer.
     fn may_drop(&self, TornEntries { first, is_unsynced }: TornEntries, floor: LogPos) -> bool {
         let is_noop = |index| self.wal.header(index).is_ok_and(|header| header.kind == KIND_NOOP);
         // A corrupt entry that changes the members could hide a peer.
@@ -451,9 +471,9 @@ impl<D: Disk> Log<D> {
     }
 
     /// Reads the part of the log that must be known at the start. The changes of the members are
-    /// returned, and the requests of the newest entries are added to the table. `head` is what is known of
-    /// the trimmed entries. `marks` has the index and kind of each entry without records.
-    fn recall(
+    /// returned, and the requests of the newest entries are added to the table. `head` is what is
+    /// known of the trimmed entries. `marks` has the index and kind of each entry without records.
+    fn read_at_start(
         &mut self,
         now: Time,
         checkpoint: Option<Checkpoint>,
@@ -474,10 +494,11 @@ impl<D: Disk> Log<D> {
         }
         for (index, _) in marks.iter().copied().filter(|(_, kind)| *kind == KIND_REVOKE) {
             self.derived.revocations.unread.insert(index);
-            for entry in self.read_around(index, index)? {
+            for entry in self.read_unless_corrupt(index, index)? {
                 self.derived.revocations.note(&entry);
             }
         }
+        // The table covers the entries before `unknown_from`. The later requests are read below.
         let (table, unknown_from) = match checkpoint {
             Some(checkpoint) if self.holds(checkpoint.index, checkpoint.term) => {
                 (checkpoint.table, checkpoint.index + 1)
@@ -488,18 +509,19 @@ impl<D: Disk> Log<D> {
             }
         };
         self.derived.requests.restore(table, unknown_from);
-        // Always read from the last intact entry on. That gives the next sequence number and the log time.
+        // Always read from the last intact entry on. That gives the next sequence number and the
+        // log time.
         let is_intact = |index: &u64| self.wal.read(*index, *index, 0).is_ok();
         let from =
             unknown_from.min((self.wal.first_index()..=last).rfind(is_intact).unwrap_or(last));
         let is_earlier = |(index, kind): &(u64, u8)| changes_members(*kind) && *index < from;
         for (index, kind) in marks.iter().copied().filter(is_earlier) {
-            let found = self.read_around(index, index)?;
+            let found = self.read_unless_corrupt(index, index)?;
             self.note_change(found.first(), (index, kind), &mut changes);
         }
         let mut next = from.max(self.wal.first_index());
         while next <= last {
-            let read = self.read_around(next, last)?;
+            let read = self.read_unless_corrupt(next, last)?;
             if read.is_empty() {
                 let header = self.wal.header(next)?;
                 self.note_corrupt_at_start(&header, next >= unknown_from);
@@ -549,14 +571,17 @@ impl<D: Disk> Log<D> {
 
     /// Returns an index before which no request is remembered. It may be lower than necessary.
     fn first_remembered(&self) -> Result<u64, WalError> {
-        let (first, last) = (self.wal.first_index(), self.wal.last_index());
+        let first = self.wal.first_index();
+        let last = self.wal.last_index();
         // A corrupt entry has no known time. It counts as 0, and the search below continues past
         // it.
         let time_ms = |index| match self.wal.header(index) {
             Err(WalError::Faulty { .. }) => Ok(0),
             header => header.map(|header| header.time_ms),
         };
-        let (mut from, mut step) = (last.max(first), 1024);
+        // Go back in steps that double, until an entry is older than any remembered request.
+        let mut from = last.max(first);
+        let mut step = 1024;
         let newest_ms = if last < first { 0 } else { time_ms(last)? };
         while from > first {
             let at_ms = time_ms(from)?;
@@ -571,7 +596,7 @@ impl<D: Disk> Log<D> {
 
     /// Reads entries from `first` on. If that entry is corrupt, records this in the log and returns
     /// none.
-    fn read_around(&mut self, first: u64, last: u64) -> Result<Vec<Entry>, OpenError> {
+    fn read_unless_corrupt(&mut self, first: u64, last: u64) -> Result<Vec<Entry>, OpenError> {
         let entries = match self.wal.read(first, last, READ_BYTES) {
             Err(WalError::Faulty { index, .. }) => {
                 self.wal.note_faulty(index)?;
@@ -603,7 +628,8 @@ fn adopt_restored<D: Disk>(
         RestoreState::Interrupted => return Err(OpenError::HalfRestored),
         RestoreState::Complete(restored) => restored,
     };
-    let (floor, digest) = (restored.floor, Some(restored.digest));
+    let floor = restored.floor;
+    let digest = Some(restored.digest);
     let identity = Identity {
         generation: Generation {
             number: restored.generation,
@@ -622,9 +648,11 @@ fn adopt_restored<D: Disk>(
     removed.and_then(|()| disk.sync_dir("")).map_err(io("remove the file restored"))
 }
 
-/// Gives a directory of an earlier release the oldest version that this program runs. Returns a line for the log.
+/// Gives a directory of an earlier release the oldest version that this program runs. Returns a
+/// line for the log.
 ///
-/// Only the identity changes. The catalog rises with the leader's next entry, so at the same index on all nodes.
+/// Only the identity changes. The catalog rises with the leader's next entry, so at the same index
+/// on all nodes.
 fn raise_version<D: Disk>(
     disk: &mut D,
     identity: &mut Identity,

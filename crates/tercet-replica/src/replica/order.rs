@@ -6,9 +6,9 @@
 //!  request   0    1    2          3
 //!  answer    ok   ok   refused    refused, or it would overtake 2
 //! ```
-//! So the requests that get committed are always the first ones, and the client can send the others again on
-//! a new connection. This table is only in memory. That is safe, because a leader that has forgotten a
-//! connection admits only number 0, and that comes when no earlier request is open.
+//! So the requests that get committed are always the first ones, and the client can send the others
+//! again on a new connection. This table is only in memory. That is safe, because a leader that has
+//! forgotten a connection admits only number 0, and that comes when no earlier request is open.
 //!
 //! A Kafka batch that is too large, or whose partition does not exist, closes nothing.
 
@@ -22,14 +22,19 @@ use crate::Order;
 /// How long a connection is remembered after its last request.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 
+/// The last request of each connection, as far as this leader has seen it.
 #[derive(Default, Debug)]
 pub(super) struct Orders {
-    /// For each connection: the term and the number of its last request, unless that was refused; and when.
+    /// For each connection: the term and the number of its last request, unless that was refused;
+    /// and when.
     last: BTreeMap<u64, (Option<(u64, u64)>, Time)>,
 }
 
 impl Orders {
     /// Returns whether the leader of this term may append a request, and expects the next one.
+    ///
+    /// The request `fits` unless it demands another term. It `follows` if it has number 0, or if
+    /// the one before it was admitted in this term. After a refusal nothing follows.
     pub(super) fn admit(&mut self, order: Order, term: u64, now: Time) -> bool {
         let fits = order.term.is_none_or(|wanted| wanted == term);
         let Some((connection, number)) = order.place else { return fits };

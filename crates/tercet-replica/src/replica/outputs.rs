@@ -1,4 +1,11 @@
-//! Carrying out the outputs of the core: staging writes and applying entries.
+//! Carrying out the outputs of the core.
+//!
+//! The core (Raft) knows of an entry only its term and its kind. This file joins its outputs with
+//! the bytes: those that came in a message or a proposal (`Incoming`), and those in the log.
+//!
+//! A write is only *staged* here: it waits in memory for the next flush. A commit is *applied*:
+//! readers see its records. A *barrier* is the core's proof that this node's commit index is
+//! current, which a linearizable read waits for.
 
 use tercet_raft::{Index, Input, Invariant, NodeId, Output, ProposalRefusal, Write, require};
 use tercet_wal::{Disk, StoredHardState, WalBatch};
@@ -40,6 +47,8 @@ impl<D: Disk> Log<D> {
                 }
                 Output::Send(mut envelope) => {
                     let to = envelope.to;
+                    // The message that says where a trimmed log begins needs the entry of that
+                    // trim.
                     if let Some(entries) = self.entries_with(&mut envelope.message) {
                         let message = self.raft_message(envelope, entries);
                         host.effects.push_back(Effect::Send { to, message });
@@ -84,11 +93,15 @@ impl<D: Disk> Log<D> {
                     };
                     self.refuse(host, proposing, why);
                 }
+                // These barriers are the replica's own. A refusal that depends on the log waits for
+                // one.
                 Output::BarrierReady { id, .. } if id.0 >= FIRST_BARRIER => {
-                    self.refusals.end_barrier(id, true);
+                    let is_confirmed = true;
+                    self.refusals.end_barrier(id, is_confirmed);
                 }
                 Output::BarrierFailed { id } if id.0 >= FIRST_BARRIER => {
-                    self.refusals.end_barrier(id, false);
+                    let is_confirmed = false;
+                    self.refusals.end_barrier(id, is_confirmed);
                 }
                 Output::BarrierReady { id, index } => {
                     if index.0 <= self.applied {
@@ -137,6 +150,7 @@ impl<D: Disk> Log<D> {
         incoming: &mut Incoming,
     ) -> Result<(), Fatal> {
         self.encoder.log_time_ms = self.log_clock.read(host.now);
+        // The leader has trimmed what this log lacks, so the log begins anew after that trim.
         let new_head = write.new_base.map(|to| {
             let entry = incoming.entries.first().expect("a head comes with its entry");
             self.begin_after(host, to, entry)
@@ -146,10 +160,15 @@ impl<D: Disk> Log<D> {
         }
         let mut entries = Vec::with_capacity(write.entries.len());
         for (meta, index) in write.entries.iter().zip(write.first.0..) {
+            // The bytes came from the leader, or are made from a proposal, or the core has made the
+            // entry by itself.
             let received = incoming.entries.first().and_then(|first| {
                 incoming.entries.get(usize::try_from(index.checked_sub(first.header.index)?).ok()?)
             });
-            let accepted = incoming.accepted.pop_front_if(|(at, _)| *at == index).map(|(_, it)| it);
+            let accepted = incoming
+                .accepted
+                .pop_front_if(|(at, _)| *at == index)
+                .map(|(_, proposed)| proposed);
             let entry = match (received, &accepted) {
                 (Some(entry), _) => entry.clone(),
                 (None, Some(proposed)) => self.encode(*meta, index, &proposed.content),

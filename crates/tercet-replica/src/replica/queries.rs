@@ -1,5 +1,14 @@
-//! A driver's queries about records and streams. The streams answer (`tercet_streams::Streams`). This file
-//! adds only the answers of a node that has no log yet: it has `default`, and that is empty.
+//! A driver's queries about the applied log: records, streams and their ends, entries for a backup,
+//! and the state of cleaning and compaction.
+//!
+//! Most of them only pass the question on to `tercet_streams::Streams`. This file adds three rules:
+//!
+//! - A node that has no log yet answers as if it had only `default`, and that were empty.
+//! - No record is read while the node cannot know which clients are revoked.
+//! - A corrupt entry that a read meets is noted, so that it is repaired.
+//!
+//! The *catalog* lists the streams. A node is *incomplete* while it has not applied all entries up
+//! to the index of its catalog. It may then lack records that the catalog names.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -17,10 +26,16 @@ use crate::io::Record;
 /// The size of the entries that a backup gets at a time, in bytes.
 const READ_BYTES: u64 = 1 << 20;
 
+/// Returns the catalog of a node without a log: it has seen no entry, and the next record is 1.
+fn empty_catalog() -> Catalog {
+    Catalog::plain(0, 1)
+}
+
 /// A part of the applied log, for a backup.
 #[derive(Debug)]
 pub struct CommittedEntries<F> {
-    /// The entry that has trimmed the first wanted one, if that is gone. `entries` begin with the log then.
+    /// If the first wanted entry is trimmed: the entry of that trim, which says what must still be
+    /// known of the trimmed ones. `entries` then begin with the first entry of the log.
     pub head: Option<Entry>,
     /// The next entries, which any thread can read. There are none at the end of the log.
     pub entries: StoredEntries<F>,
@@ -38,8 +53,9 @@ impl<D: Disk> Replica<D> {
         from: u64,
     ) -> Result<Option<CommittedEntries<D::File>>, ReadError> {
         let Some(log) = self.log() else { return Ok(None) };
-        let (first, applied) = (log.wal.first_index().max(from), log.applied);
-        // Without the copies up to the catalog index, the head would stand for records that are lost.
+        let first = log.wal.first_index().max(from);
+        let applied = log.applied;
+        // An incomplete node may lack the copies of trimmed records, so its backup would lose them.
         log.streams.complete_catalog()?;
         let head = log.wal.head().filter(|_| from.max(1) < first);
         let head =
@@ -100,7 +116,10 @@ impl<D: Disk> Replica<D> {
                 .then(|| FoundRecords::All(reading.into_page(&(1..1))))
                 .ok_or(ReadError::Repairing);
         };
-        if let Some(index) = log.derived.revocations.unread.first() {
+        // A corrupt entry that revokes a client hides who must not read. So nobody reads until it
+        // is repaired.
+        let corrupt_revocations = &log.derived.revocations.unread;
+        if let Some(index) = corrupt_revocations.first() {
             return Err(ReadError::Damaged { index: *index });
         }
         log.find_records(reading)
@@ -131,7 +150,8 @@ impl<D: Disk> Replica<D> {
             .map_or(Ok(1), |log| log.streams.first_since(&log.wal, log.log_clock.read(now), age))
     }
 
-    /// Returns whether the log has a catalog: a named stream, a position, or more than a value was stored.
+    /// Returns whether the log has a catalog: a named stream, a position, or more than a value was
+    /// stored.
     pub fn uses_streams(&self) -> bool {
         self.log().is_some_and(|log| log.streams.has_catalog())
     }
@@ -141,18 +161,20 @@ impl<D: Disk> Replica<D> {
         self.log().map_or(0, |log| log.applied)
     }
 
-    /// Returns the index up to which readers see the named streams. It may trail the applied index, so
-    /// a linearizable read waits for it after its barrier.
+    /// Returns the index up to which readers see the named streams. It may trail the applied index,
+    /// so a linearizable read waits for it after its barrier.
     pub fn catalog_index(&self) -> u64 {
         self.log().map_or(0, |log| log.streams.catalog().index().min(log.applied))
     }
 
-    /// Returns the next sequence number of the stream with an id, or `None` if this node knows none.
+    /// Returns the next sequence number of the stream with an id, or `None` if this node knows
+    /// none.
     pub fn next_seq_of(&self, id: u64) -> Option<u64> {
         self.log().map_or((id == DEFAULT_ID).then_some(1), |log| log.streams.next_seq_of(id))
     }
 
-    /// Returns the id of a stream and the records that it holds, or `None` if there is no such stream.
+    /// Returns the id of a stream and the records that it holds, or `None` if there is no such
+    /// stream.
     ///
     /// # Errors
     /// Returns [`ReadError::Repairing`] if this node is incomplete.
@@ -169,7 +191,8 @@ impl<D: Disk> Replica<D> {
         Ok(self.bounds_of(name)?.map(|(id, seqs)| (id, Ends::new(seqs, self.held_back_at(id)))))
     }
 
-    /// Returns the first number of the oldest open transaction in the stream with an id, if it has one.
+    /// Returns the first number of the oldest open transaction in the stream with an id, if it has
+    /// one.
     pub fn held_back_at(&self, id: u64) -> Option<u64> {
         self.log()?.streams.held_back_at(id)
     }
@@ -187,7 +210,7 @@ impl<D: Disk> Replica<D> {
     pub fn inspect<T>(&self, look: impl FnOnce(&Catalog) -> T) -> Result<T, ReadError> {
         match self.log() {
             Some(log) => log.streams.complete_catalog().map(look),
-            None => Ok(look(&Catalog::plain(0, 1))),
+            None => Ok(look(&empty_catalog())),
         }
     }
 
@@ -216,12 +239,12 @@ impl<D: Disk> Replica<D> {
         from: &str,
     ) -> Result<impl Iterator<Item = StreamInfo> + use<'_, D>, ReadError> {
         let listed = self.log().map(|log| log.streams.list(&log.wal, log.encoder.next_seq, from));
-        let without_log =
-            listed.is_none().then(|| Catalog::plain(0, 1).list(from).next()).flatten();
+        let without_log = listed.is_none().then(|| empty_catalog().list(from).next()).flatten();
         Ok(listed.transpose()?.into_iter().flatten().chain(without_log))
     }
 
-    /// Returns a sentence if this node cannot serve all of its streams, or cannot store their index.
+    /// Returns a sentence if this node cannot serve all of its streams, or cannot store their
+    /// index.
     pub fn streams_problem(&self) -> Option<String> {
         self.log().and_then(|log| log.streams.problem(&log.wal))
     }

@@ -1,11 +1,12 @@
-//! Refusals that depend on the log. Such a refusal is a read: "the stream does not exist" says something
-//! about the cluster, and the client will not ask again.
+//! Refusals that depend on the log. Such a refusal is a read: "the stream does not exist" says
+//! something about the cluster, and the client will not ask again.
 //!
 //! A leader decides by the end of its own log, which can mislead it in two ways:
 //! 1. It is deposed and does not know it. The next leader has created the stream.
 //! 2. Its last entry deletes the stream, and is never committed.
 //!
-//! So the answer waits for a read barrier, and for the commit of the entry at which it was decided.
+//! So the answer waits for a read *barrier*, a round of heartbeats that confirms the leader, and
+//! for the commit of the entry at which it was decided. Then it is *proved*.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -36,7 +37,8 @@ pub(super) const fn is_read(request: &Request, answer: &AnswerWithoutEntry) -> b
         | SubmitError::Deleted(_)
         | SubmitError::KeyExpired
         | SubmitError::Member(_) => true,
-        // A revocation counts before its commit (`revocations.rs`). After the others, a client retries.
+        // A revocation counts before its commit (`revocations.rs`). After the others, a client
+        // retries.
         SubmitError::Revoked
         | SubmitError::NotLeader
         | SubmitError::Transferring
@@ -95,6 +97,7 @@ impl Refusals {
 
     /// Gives the answers that are proved. Where the proof has failed, the client is told to retry.
     pub(super) fn answer(&mut self, now: Time, raft: &Raft, effects: &mut VecDeque<Effect>) {
+        // The loop ends at the first answers whose proof may still succeed.
         while let Some(first) = self.held.first_entry() {
             let HeldAnswers { decided_at, is_confirmed, expires_at, .. } = *first.get();
             let leads = raft.role() == RoleKind::Leader && raft.term() == decided_at.term;

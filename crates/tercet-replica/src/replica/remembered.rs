@@ -1,5 +1,9 @@
 //! Keeps the table of requests (`dedup.rs`) in step with the log, and decides when to store a
 //! checkpoint of it.
+//!
+//! The table tells a leader whether a request is a repetition. A *checkpoint* is a copy of it in a
+//! file, which spares a start from reading the log. A *head* is the entry that trims the log, and
+//! has a copy, too. If a corrupt entry hides a request, the table is incomplete until the repair.
 
 use std::collections::BTreeSet;
 
@@ -52,6 +56,7 @@ impl Requests {
         self.unknown.is_empty()
     }
 
+    /// Looks up a request. A key that the client has not used may be one of release 0.1.0.
     pub(super) fn find(
         &self,
         client: &ClientName,
@@ -67,14 +72,16 @@ impl Requests {
         }
     }
 
-    /// Returns a request with the same records whose key differs only by the quotes around it, which the
-    /// syntax of HTTP's `Idempotency-Key` has and many clients leave out. Keys are stored as they come:
-    /// otherwise a retry at a node of another release would not find its first attempt.
+    /// Returns a request with the same records whose key differs only by the quotes around it,
+    /// which the syntax of HTTP's `Idempotency-Key` has and many clients leave out. Keys are stored
+    /// as they come: otherwise a retry at a node of another release would not find its first
+    /// attempt.
     pub(super) fn find_by_other_spelling(&self, request: &Request) -> Option<RequestRecord> {
         let RequestName::Key(key) = &request.name else { return None };
         let bare = key.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
         let other = bare.map_or_else(|| format!("\"{key}\""), str::to_owned);
         let other = RequestId::Key(other.into());
+        // Only a known request matters here, so the time and the limit of the table are left at 0.
         let LookupResult::Known(record) = self.table.find(&request.client, &other, 0, 0) else {
             return None;
         };
@@ -110,7 +117,8 @@ impl Requests {
         self.unknown.split_off(&from);
     }
 
-    /// Adds the table of a head, which knows the requests of trimmed entries that were corrupt here.
+    /// Adds the table of a head, which knows the requests of trimmed entries that were corrupt
+    /// here.
     pub(super) fn trim(&mut self, head: Checkpoint) {
         self.table.merge(head.table);
         self.unknown = self.unknown.split_off(&(head.index + 1));
@@ -121,8 +129,8 @@ impl Requests {
         self.table = table;
     }
 
-    /// Returns whether the log has grown by a segment since the last checkpoint. So a start reads about
-    /// one segment, however long the log is.
+    /// Returns whether the log has grown by a segment since the last checkpoint. So a start reads
+    /// about one segment, however long the log is.
     pub(super) fn needs_checkpoint(&self, applied: u64, segment_bytes: u64) -> bool {
         // The checkpoints must not take more writing than the log does.
         let table_bytes = self.table.bytes();
@@ -138,7 +146,8 @@ impl Requests {
     /// Encodes the table for the log up to its last applied entry.
     pub(super) fn checkpoint(&mut self, applied: LogPos) -> Vec<u8> {
         self.checkpoint_at = applied.index.0 + 1;
-        (self.bytes_since_checkpoint, self.is_checkpoint_requested) = (0, false);
+        self.bytes_since_checkpoint = 0;
+        self.is_checkpoint_requested = false;
         self.table.encode(applied.index.0, applied.term.0)
     }
 }

@@ -1,4 +1,13 @@
 //! Corrupt entries: finding them, and replacing them with intact copies.
+//!
+//! ```text
+//!  a read fails (a *suspect*), or the scrubber finds an entry
+//!    ─► begin_repair: the log and the core note it as faulty, and the core asks the peers
+//!    ─► a copy arrives, from a peer or from this node's memory
+//!    ─► write_repairs: the next flush writes it in its place
+//! ```
+//! The *scrubber* reads the whole log again and again, a small part at a time, so that it finds a
+//! corrupt entry before a client needs it.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -47,7 +56,8 @@ impl RepairSearch {
         self.suspect.set(Some(index));
     }
 
-    /// Records that the log is truncated from this index on. Another entry may get the suspect's index.
+    /// Records that the log is truncated from this index on. Another entry may get the suspect's
+    /// index.
     pub(super) fn truncate(&mut self, from: u64) {
         self.suspect.get_mut().take_if(|index| *index >= from);
     }
@@ -74,11 +84,13 @@ impl RepairSearch {
         if per_second == 0 || now < self.scrub_at {
             return None;
         }
+        // A part can begin at each check of the files, so it gets that share of a second's bytes.
         let slices = Duration::from_secs(1).as_millis() / FILES_INTERVAL.as_millis();
         let budget = scrub_rate(per_second, wal.bytes()) / u64::try_from(slices).unwrap_or(1);
         let part = wal.begin_scrub(self.scrub_next, budget.max(1));
         if part.is_none() {
-            (self.scrub_next, self.scrub_at) = (1, now.after(SCRUB_PASS_MIN));
+            self.scrub_next = 1;
+            self.scrub_at = now.after(SCRUB_PASS_MIN);
         }
         part
     }
@@ -111,6 +123,7 @@ impl<D: Disk> Log<D> {
             .unwrap_or(now);
         let pause = Duration::from_micros(part.bytes * 1_000_000 / per_second);
         self.repairs.scrub_next = next;
+        // At the end of the log, the scrubber begins again with index 1, after a rest.
         self.repairs.scrub_at =
             if next == 1 { now.after(SCRUB_PASS_MIN) } else { due.after(pause) };
         corrupt.into_iter().try_for_each(|index| self.begin_repair(host, index))

@@ -3,7 +3,8 @@
 //! Only a leader can correct an address in the log, and an election needs addresses that work. So
 //! the log is one source of three:
 //!
-//! 1. the address from which the member's disk called last;
+//! 1. the address from which the member called last, with its *disk*: the random number that names
+//!    its data directory;
 //! 2. the address in the log;
 //! 3. the address in this node's configuration.
 //!
@@ -82,7 +83,8 @@ impl<D: Disk> Replica<D> {
         });
         if version != self.routing.version {
             let mut callers = std::mem::take(&mut self.routing.callers);
-            // A node that has just found its cluster knows only the founders.
+            // Forget the callers that are no members any more. But not at the first version: a node
+            // that has just found its cluster knows only the members with which that began.
             if let (Some(raft), Some(_)) = (self.raft(), &self.routing.version) {
                 callers.retain(|node, (disk, _)| {
                     raft.leader() == Some(*node) || raft.table().is_filled_by(*node, *disk)
@@ -104,6 +106,7 @@ impl<D: Disk> Replica<D> {
             }
             let list = routes.entry(node).or_default();
             match list.iter_mut().find(|route| route.address == address) {
+                // If one source welcomes any disk at this address, the route does.
                 Some(route) => route.disk = route.disk.filter(|_| disk.is_some()),
                 None => list.push(Route { address: address.to_owned(), disk }),
             }
@@ -149,8 +152,8 @@ impl<D: Disk> Replica<D> {
                 (envelope.from_incarnation, is_own && !is_quarantined)
             }
         };
-        // This node may be behind, so a disk counts unless it is known to be out. Even then it may
-        // lead: the entry that took it out may never be committed.
+        // This node may be behind, so a disk counts unless the log has taken it out of its slot.
+        // Even then it may lead: the entry that took it out may never be committed.
         let counts = self.raft().map_or(is_of_a_member, |raft| {
             let table = raft.table();
             table.is_filled_by(from, disk)
@@ -160,7 +163,8 @@ impl<D: Disk> Replica<D> {
     }
 }
 
-/// Returns whether the sender leads, or asks for a vote with a log that ends in a later term than `own`.
+/// Returns whether the sender leads, or asks for a vote with a log that ends in a later term than
+/// `own`.
 fn may_lead(message: &PeerMessage, own: LogPos) -> bool {
     let PeerMessage::Raft { envelope, .. } = message else { return false };
     matches!(envelope.message, Message::Heartbeat { .. } | Message::Append { .. })

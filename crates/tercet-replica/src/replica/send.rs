@@ -1,5 +1,10 @@
 //! Sending entries to peers. Recent entries are in memory. The driver reads older ones from the
 //! disk, on any thread, while their message waits here.
+//!
+//! The core asks for an `Append` with a range of entries. This file fills in their bytes, and tells
+//! the core how many were sent (`Input::Sent`). That may be fewer, or none: the peer may not be
+//! connected, an entry may be corrupt, or the leader *spares* the peer all entries with records,
+//! because its disk is full.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -52,7 +57,8 @@ impl<F> PeerReads<F> {
     }
 
     fn begin(&mut self, envelope: Envelope, range: EntryRange<F>) {
-        let (to, number) = (envelope.to, self.next_number);
+        let to = envelope.to;
+        let number = self.next_number;
         self.next_number += 1;
         self.queued.push_back(PendingRead { to, number, range });
         self.waiting.insert(to, (number, envelope));
@@ -119,7 +125,8 @@ impl<D: Disk> Log<D> {
         last: Index,
         bytes_max: u64,
     ) -> Result<(), Fatal> {
-        let (now, to) = (host.now, envelope.to);
+        let now = host.now;
+        let to = envelope.to;
         let Message::Append { prev, .. } = &envelope.message else {
             unreachable!("entries travel in an Append");
         };
@@ -128,6 +135,7 @@ impl<D: Disk> Log<D> {
         if !host.connected.contains(to) || self.spares(to) && has_records() {
             // No entry is sent. The core retries at the next heartbeat.
             self.raft.step(now, Input::Sent { to, last: prev.index, bytes: 0 });
+            // Now and then a full peer gets an empty `Append`, which tells it how much it lacks.
             if host.connected.contains(to) && self.lags.should_tell(to) {
                 host.effects.push_back(Effect::Send {
                     to,

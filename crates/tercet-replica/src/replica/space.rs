@@ -1,5 +1,6 @@
-//! Full disks. A disk is full when only its reserve is left, and then new records are refused. Other requests go on
-//! from the reserve, as far as the streams' account of the disk allows. Those that make room always do.
+//! Full disks. A disk is full when only its reserve is left, and then new records are refused.
+//! Other requests go on from the reserve, as far as the streams' account of the disk allows. Those
+//! that make room always do.
 //!
 //! Every message says whether its sender's disk is full, and the leader decides:
 //!
@@ -45,9 +46,11 @@ pub(super) struct Space {
     free: BTreeMap<NodeId, Option<FreeSpace>>,
     /// Whether the profile is the modern one. A leader of the paper does not hand over.
     is_modern: bool,
+    /// The earliest time for the next attempt to transfer leadership.
     transfer_at: Time,
 }
 
+/// When a write that found no space is repeated. Each check of the free space allows one attempt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum WriteRetry {
     Later,
@@ -112,7 +115,8 @@ impl<D: Disk> Log<D> {
         effects: &mut VecDeque<Effect>,
     ) {
         let was_full = self.space.is_full();
-        (self.space.is_low, self.space.refused) = (is_low, refused);
+        self.space.is_low = is_low;
+        self.space.refused = refused;
         if was_full != self.space.is_full() {
             effects.push_back(Effect::warning(if was_full {
                 "there is space on the disk again: new records are accepted"
@@ -122,23 +126,25 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Returns whether this follower can store these entries. Staged entries must be written before its
-    /// next vote.
+    /// Returns whether this follower can store these entries. Staged entries must be written before
+    /// its next vote.
     pub(super) fn has_space_for(&self, entries: &[Entry]) -> bool {
         if !self.space.is_full() || entries.is_empty() {
             return true;
         }
         let bytes = entries.iter().map(|entry| entry.frame.len()).sum();
-        let has_records =
-            entries.iter().any(|it| it.header.kind == KIND_RELOCATE || has_new_records(it));
+        let has_records = entries
+            .iter()
+            .any(|entry| entry.header.kind == KIND_RELOCATE || has_new_records(entry));
         self.wal.has_space_for(entries.len(), bytes, has_records)
     }
 
-    /// Records that there is no space for these entries. The entry of a trim names all requests, so it can
-    /// need a new segment.
+    /// Records that there is no space for these entries. The entry of a trim names all requests, so
+    /// it can need a new segment.
     pub(super) fn note_ignored(&mut self, entries: &[Entry]) {
         let is_new_trim = |entry: &Entry| {
-            let (index, term) = (Index(entry.header.index), Term(entry.header.term));
+            let index = Index(entry.header.index);
+            let term = Term(entry.header.term);
             entry.header.kind == KIND_TRIM
                 && index.0 > self.applied
                 && self.raft.term_at(index) != Some(term)
@@ -157,15 +163,17 @@ impl<D: Disk> Log<D> {
         self.raft.responsive_voters().iter().filter(has_space).collect()
     }
 
-    /// Returns the fullest follower of the majority that has the most space.
+    /// Returns the fullest follower of the majority that has the most space. A commit needs it, so
+    /// it limits what the leader may append.
     fn followers(&self) -> Followers {
         // If no majority answers, the others will have to store what is appended meanwhile.
-        let (table, responsive) = (self.raft.table(), self.raft.responsive_voters());
+        let table = self.raft.table();
+        let responsive = self.raft.responsive_voters();
         let voters = if table.is_majority(responsive) { responsive } else { table.voters() };
         let peers = self.lead().map(|_| self.raft.status().peers).unwrap_or_default();
-        let ranked = peers.iter().filter(|it| voters.contains(it.node)).map(|peer| {
-            let (has_space, backlog) =
-                (!self.space.peers.contains_key(&peer.node), self.wal.bytes_after(stored_on(peer)));
+        let ranked = peers.iter().filter(|peer| voters.contains(peer.node)).map(|peer| {
+            let has_space = !self.space.peers.contains_key(&peer.node);
+            let backlog = self.wal.bytes_after(stored_on(peer));
             let (bytes, follower) = match self.space.free.get(&peer.node).copied().flatten() {
                 Some(free) => {
                     (free.total().saturating_sub(backlog), Followers::Fullest { free, backlog })
@@ -176,9 +184,10 @@ impl<D: Disk> Log<D> {
             ((has_space, bytes), peer.node, follower)
         });
         let mut ranked: Vec<_> = ranked.collect();
+        // The followers with the most space come last, and join the majority first.
         ranked.sort_by_key(|(rank, ..)| *rank);
-        let (mut majority, mut fullest) =
-            (NodeSet::from_iter([self.raft.node()]), Followers::Unlimited);
+        let mut majority = NodeSet::from_iter([self.raft.node()]);
+        let mut fullest = Followers::Unlimited;
         while !table.is_majority(majority)
             && let Some((_, node, follower)) = ranked.pop()
         {
@@ -188,6 +197,7 @@ impl<D: Disk> Log<D> {
         fullest
     }
 
+    /// Tells the streams how much space the followers have.
     pub(super) fn note_followers(&mut self) {
         let request_bytes = self.derived.requests.table().bytes();
         self.streams.note_followers(&self.wal, request_bytes, self.followers());
@@ -227,9 +237,9 @@ impl<D: Disk> Log<D> {
         request.write().is_some_and(|write| write.may_free_space())
     }
 
-    /// Returns whether a peer gets no records, because its disk is full and no commit depends on it.
-    /// The paper's leader spares nobody: its entries are its heartbeats, and without their answers it
-    /// would never hear that there is space again.
+    /// Returns whether a peer gets no records, because its disk is full and no commit depends on
+    /// it. The paper's leader spares nobody: its entries are its heartbeats, and without their
+    /// answers it would never hear that there is space again.
     pub(super) fn spares(&self, peer: NodeId) -> bool {
         self.space.is_modern
             && self.space.peers.contains_key(&peer)
@@ -241,7 +251,8 @@ impl<D: Disk> Log<D> {
         if !self.space.is_modern || !self.space.is_full() || !self.has_majority_with_space() {
             return None;
         }
-        let (voters, peers) = (self.voters_with_space(), self.raft.stored_on_peers().into_iter());
+        let voters = self.voters_with_space();
+        let peers = self.raft.stored_on_peers().into_iter();
         let fit = peers.filter(|(peer, stored)| voters.contains(*peer) && *stored > Index::ZERO);
         fit.max_by_key(|(_, stored)| *stored).map(|(peer, _)| peer)
     }
@@ -255,6 +266,8 @@ impl<D: Disk> Log<D> {
         let base = self.raft.base().index;
         let mut inputs = Vec::new();
         for (peer, offered) in &mut self.space.peers {
+            // A full peer may have no space for the entries up to a trim. So it is told of each
+            // trim directly, once.
             if std::mem::replace(offered, base) != base {
                 inputs.push(Input::OfferHead { to: *peer });
             }
@@ -293,10 +306,13 @@ impl<D: Disk> Replica<D> {
         }
     }
 
-    /// Returns whether this node leads, and needs a follower that may have no space for the rest of the log.
+    /// Returns whether this node leads, and needs a follower that may have no space for the rest of
+    /// the log.
     pub fn needs_exhausted_follower(&self) -> bool {
+        // The question is about the followers, so this node's own disk is left out.
+        let is_own_full = false;
         self.log().is_some_and(|log| {
-            log.refuses_records() && !log.streams.has_space_for_copies(&log.wal, false, 0)
+            log.refuses_records() && !log.streams.has_space_for_copies(&log.wal, is_own_full, 0)
         })
     }
 

@@ -7,6 +7,9 @@
 //!  Raft takes the proposal          ────►  an entry; its answer waits for the commit (`waiters.rs`)
 //! ```
 //! The requests of one call go to Raft in one step, so that they share a write and a message.
+//!
+//! A request's *label* is its name, or else what it asks for, as the entry stores it. The log
+//! recognises a repetition by it.
 
 use std::collections::BTreeSet;
 
@@ -58,9 +61,13 @@ pub(super) enum ProposedContent {
 /// The requests that go to the core in one step.
 #[derive(Default)]
 struct ProposalBatch {
+    /// The proposals, with those who wait for them.
     incoming: Incoming,
+    /// The size of each proposal in bytes, which is all that the core gets.
     sizes: Vec<u64>,
+    /// The labels of these requests. The table of requests does not have them yet.
     labels: BTreeSet<RequestId>,
+    /// Whether one of them deletes a stream.
     has_deletion: bool,
     /// The answers that depend on the log and on these proposals, with the tags of their requests.
     reads: Vec<(u64, AnswerWithoutEntry)>,
@@ -76,8 +83,9 @@ impl ProposalBatch {
 }
 
 impl<D: Disk> Replica<D> {
-    /// Handles requests of clients, each with a tag of the driver's choice. One [`Effect::Submitted`] with that
-    /// tag answers it. `time_of_day_ms` is a label for the records, in milliseconds since 1970.
+    /// Handles requests of clients, each with a tag of the driver's choice. One
+    /// [`Effect::Submitted`] with that tag answers it. `time_of_day_ms` is a label for the records,
+    /// in milliseconds since 1970.
     ///
     /// # Errors
     /// Returns [`Fatal`] if the replica must stop.
@@ -92,13 +100,13 @@ impl<D: Disk> Replica<D> {
             self.effects.extend(requests.into_iter().map(refuse));
             return Ok(());
         };
-        (log.encoder.time_of_day_ms, log.encoder.log_time_ms) =
-            (time_of_day_ms, log.log_clock.read(now));
-        let mut group = ProposalBatch::default();
+        log.encoder.time_of_day_ms = time_of_day_ms;
+        log.encoder.log_time_ms = log.log_clock.read(now);
+        let mut batch = ProposalBatch::default();
         for (tag, request) in requests {
-            log.handle(&mut host, Requester::of(tag, &request), &request, &mut group)?;
+            log.handle(&mut host, Requester::of(tag, &request), &request, &mut batch)?;
         }
-        log.propose(&mut host, &mut group)
+        log.propose(&mut host, &mut batch)
     }
 }
 
@@ -109,58 +117,67 @@ fn concerns_one_partition(request: &Request, why: &SubmitError) -> bool {
 }
 
 impl<D: Disk> Log<D> {
+    /// Decides on one request. It joins the batch, waits for an earlier entry, or gets its answer.
     fn handle(
         &mut self,
         host: &mut NodeParts<'_, D>,
         caller: Requester,
         request: &Request,
-        group: &mut ProposalBatch,
+        batch: &mut ProposalBatch,
     ) -> Result<(), Fatal> {
-        let (label, mut encoded) = (request.label(), std::mem::take(&mut self.encoder.label));
+        let label = request.label();
+        let mut encoded = std::mem::take(&mut self.encoder.label);
         encoded.clear();
         label.encode(&mut encoded);
         let origin = Origin { client: &request.client, label: &encoded };
-        // A repetition, a trim and the beginning of the catalog look into the log, so all before must be there.
-        // So must a deletion, before its name is given again: a new stream states the last entry that is older.
+        // A repetition, a trim and the beginning of the catalog look into the log, so the batch
+        // must be appended first. So must a deletion, before a stream with its name is created
+        // again: a new stream states the last entry that is older than it.
         let deletes = request.operations().iter().any(|step| step.action == Action::Delete);
-        let may_create_again = group.has_deletion || deletes && request.operations().len() > 1;
-        if group.labels.contains(&label)
+        let may_create_again = batch.has_deletion || deletes && request.operations().len() > 1;
+        if batch.labels.contains(&label)
             || may_create_again
             || request.operations().iter().any(|step| matches!(step.action, Action::Trim(_)))
             || request.write().is_some_and(|write| self.streams.begins_catalog(&write))
         {
-            self.propose(host, group)?;
+            self.propose(host, batch)?;
         }
         let mut decision = self
             .admit(host.now, request)
-            .and_then(|()| self.consider(request, &label, origin, group));
+            .and_then(|()| self.consider(request, &label, origin, batch));
+        // The first request for streams needs an entry that begins the catalog. After that entry,
+        // the request is decided again.
         if let Ok(Decision::Propose(entry @ NewEntry { kind: KIND_CATALOG, .. })) = decision {
             decision = match self.propose_own(host, entry)? {
                 true => {
                     host.effects.push_back(Effect::info(CATALOG_BEGINS));
-                    self.consider(request, &label, origin, group)
+                    self.consider(request, &label, origin, batch)
                 }
                 false => Err(SubmitError::CatchingUp),
             };
         }
-        // With frozen timers, the lab's script decides which messages arrive.
+        // A change of the members and a refusal wait for a round of heartbeats. With frozen timers
+        // they do not, because the lab's script decides which messages arrive.
         let confirm = !host.config.election_timer_frozen;
         let answer = match decision {
             Err(why) => Some(Err(why)),
             Ok(Decision::Known(record)) => self.await_known(caller, record).map(Ok),
             Ok(Decision::Propose(entry)) => {
                 self.streams.note_proposed(entry.bytes() as u64);
+                // The answer is held back for a while if the writer is to be slowed.
                 let hold = request.write().and_then(|write| self.streams.throttle(&write, &entry));
                 let hold = hold.map(|hold| (hold, host.now.after(HOLD_MAX)));
-                group.push(entry, Some(Requester { hold, ..caller }));
-                group.has_deletion |= deletes;
-                group.labels.extend(Some(label).filter(|it| !matches!(it, RequestId::Unlisted(_))));
+                batch.push(entry, Some(Requester { hold, ..caller }));
+                batch.has_deletion |= deletes;
+                batch
+                    .labels
+                    .extend(Some(label).filter(|label| !matches!(label, RequestId::Unlisted(_))));
                 None
             }
             Ok(Decision::Change { node, state, fresh }) => {
                 let Command::Member(change) = &request.command else { unreachable!("{request:?}") };
                 // The core answers in the order of the inputs.
-                self.propose(host, group)?;
+                self.propose(host, batch)?;
                 let proposals = [Proposed {
                     content: ProposedContent::Member(change.clone()),
                     caller: Some(caller),
@@ -180,7 +197,7 @@ impl<D: Disk> Log<D> {
                 self.orders.refuse(request.order, host.now);
             }
             match confirm && is_read(request, &result) {
-                true => group.reads.push((caller.tag, result)),
+                true => batch.reads.push((caller.tag, result)),
                 false => host.effects.push_back(Effect::Submitted { tag: caller.tag, result }),
             }
         }
@@ -209,7 +226,7 @@ impl<D: Disk> Log<D> {
         request: &Request,
         label: &RequestId,
         origin: Origin<'_>,
-        group: &ProposalBatch,
+        batch: &ProposalBatch,
     ) -> Result<Decision, SubmitError> {
         let write = request.write();
         match (&request.command, &write) {
@@ -231,7 +248,7 @@ impl<D: Disk> Log<D> {
             return self.consider_retry(request, record);
         }
         let is_complete = requests.is_complete();
-        let is_alone = group.sizes.is_empty() && self.raft.commit() == self.raft.last().index;
+        let is_alone = batch.sizes.is_empty() && self.raft.commit() == self.raft.last().index;
         Err(match (lookup, &request.command) {
             _ if !is_complete => SubmitError::Repairing,
             (LookupResult::Forgotten, _) | (_, Command::Recall) => SubmitError::KeyExpired,
@@ -242,7 +259,8 @@ impl<D: Disk> Log<D> {
                     None => SubmitError::DiskFull,
                 }
             }
-            // One at a time, requests go on until the disks say that they are full.
+            // The entries in flight are going to fill the disks. So records go on only one request
+            // at a time, until the disks say that they are full.
             _ if self.streams.is_filling() && !is_alone && request.record_count() > 0 => {
                 SubmitError::Overloaded
             }
@@ -292,7 +310,8 @@ impl<D: Disk> Log<D> {
         match self.streams.decide(&self.wal, &lead, origin, write) {
             Ok(Proposal::Entry(entry)) => {
                 if self.streams.exceeds_reserves(&self.wal, entry.bytes())
-                    && let Some(append) = write.operations().iter().find(|it| it.record_count() > 0)
+                    && let Some(append) =
+                        write.operations().iter().find(|step| step.record_count() > 0)
                 {
                     self.streams.take_back(&self.wal, &entry);
                     return Err(SubmitError::Outrun(append.stream.clone()));
@@ -311,7 +330,7 @@ impl<D: Disk> Log<D> {
                 self.trim_job(last)?.into_entry().map(Decision::Propose)
             }
             Err(NoEntry::NotReady) => Err(SubmitError::CatchingUp),
-            // The service `Log` knows no streams, and has one answer for both.
+            // The gRPC service `Log` knows no streams, and has one answer for both refusals.
             Err(NoEntry::Stream(StreamError {
                 why: StreamRefusal::Conflict { next_seq } | StreamRefusal::Future { next_seq },
                 ..
@@ -320,6 +339,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
+    /// Returns an entry without records that opens a session.
     fn session_entry(&self, client: &ClientName, label: &[u8]) -> NewEntry {
         let body = plain::prefix(self.encoder.time_of_day_ms, client, label, std::iter::empty());
         NewEntry::new(KIND_RECORDS, body)
@@ -341,12 +361,14 @@ impl<D: Disk> Log<D> {
         None
     }
 
+    /// Hands the batch to the core, and leaves it empty. Its refusals begin to wait for their
+    /// proof.
     fn propose(
         &mut self,
         host: &mut NodeParts<'_, D>,
-        group: &mut ProposalBatch,
+        batch: &mut ProposalBatch,
     ) -> Result<(), Fatal> {
-        let ProposalBatch { sizes, incoming, reads, .. } = std::mem::take(group);
+        let ProposalBatch { sizes, incoming, reads, .. } = std::mem::take(batch);
         let end = self.raft.last().index.0 + sizes.len() as u64;
         if !sizes.is_empty() {
             self.step_with(host, Input::Propose { sizes }, incoming)?;
@@ -362,7 +384,8 @@ impl<D: Disk> Log<D> {
         end: u64,
         reads: Vec<(u64, AnswerWithoutEntry)>,
     ) -> Result<(), Fatal> {
-        let (last, term) = (self.raft.last(), self.raft.term());
+        let last = self.raft.last();
+        let term = self.raft.term();
         if last.index.0 < end {
             // The core has refused a proposal on which they may depend.
             let retry = |(tag, _)| Effect::Submitted { tag, result: Err(SubmitError::CatchingUp) };
@@ -371,7 +394,8 @@ impl<D: Disk> Log<D> {
         }
         let id = self.refusals.hold(host.now, &self.raft, reads);
         if last.term < term {
-            // A barrier needs an entry of this term, and a leader of the paper's Raft has none at first.
+            // A barrier needs an entry of this term, and a leader of the paper's Raft has none at
+            // first.
             let label = RequestId::OpenSession { nonce: term.0 }.to_bytes();
             self.propose_own(host, self.session_entry(&ClientName::ANONYMOUS, &label))?;
         }
@@ -393,10 +417,15 @@ impl<D: Disk> Log<D> {
         host: &mut NodeParts<'_, D>,
         entries: Vec<NewEntry>,
     ) -> Result<bool, Fatal> {
-        let (mut group, before) = (ProposalBatch::default(), self.wal.last_index());
-        entries.into_iter().for_each(|entry| group.push(entry, None));
-        group.sizes[0] = group.sizes.iter_mut().map(std::mem::take).sum();
-        self.propose(host, &mut group)?;
+        let mut batch = ProposalBatch::default();
+        let before = self.wal.last_index();
+        for entry in entries {
+            batch.push(entry, None);
+        }
+        // The first proposal gets the size of all, and the others 0. So the core's limit on
+        // uncommitted bytes takes all or none.
+        batch.sizes[0] = batch.sizes.iter_mut().map(std::mem::take).sum();
+        self.propose(host, &mut batch)?;
         Ok(self.wal.last_index() > before)
     }
 

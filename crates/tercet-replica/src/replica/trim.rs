@@ -1,11 +1,12 @@
-//! Trimming the log. A leader appends an entry with the *head*, which stands for all entries that go
-//! (`log_head.rs`). Each node acts on that entry when it has applied it:
+//! Trimming the log. A leader appends an entry with the *head*, which stands for all entries that
+//! go (`log_head.rs`). Each node acts on that entry when it has applied it:
 //!
 //! ```text
 //!  entry 900 is "trim up to 500"  ─►  begin_trim: the log stores the head, and deletes segments
 //!                                 ─►  end_trim: the tables, the streams and the core forget 1 to 500
 //! ```
-//! A follower whose log ends before 500 gets the head in a message instead, and begins anew after it.
+//! A follower whose log ends before 500 gets the head in a message instead, and begins anew after
+//! it.
 
 use tercet_raft::{Index, Input, LogPos, Message, Term};
 use tercet_streams::format::HEAD_BYTES_MAX;
@@ -19,13 +20,17 @@ use crate::io::{Effect, SubmitError};
 use crate::log_head::{KnownTables, LogHead, head_message, trimmed_head_unless_seen};
 use crate::values::LogStart;
 
-/// A leader's next trim. A job adds the catalog to its head, because a large one would delay the heartbeats.
+/// A leader's next trim. A job adds the catalog to its head, because a large one would delay the
+/// heartbeats.
 #[derive(Debug)]
 pub(super) struct TrimJob {
+    /// The term in which the trim was planned. It is proposed only in that term.
     term: Term,
     /// The corrupt entry that the trim is to remove.
     corrupt: Option<u64>,
+    /// The encoded head.
     body: Vec<u8>,
+    /// The catalog of streams, until `run` has added it to `body`.
     catalog: Option<Catalog>,
 }
 
@@ -54,6 +59,7 @@ pub(super) enum PlannedTrim {
 }
 
 impl PlannedTrim {
+    /// Returns the job if it waits, and marks it as running.
     pub(super) fn take_job(&mut self) -> Option<Box<TrimJob>> {
         match std::mem::replace(self, Self::Running) {
             Self::Waiting(job) => return Some(job),
@@ -64,7 +70,8 @@ impl PlannedTrim {
 }
 
 impl<D: Disk> Log<D> {
-    /// Returns whether this node knows all requests, members and revocations, which a head must name.
+    /// Returns whether this node knows all requests, members and revocations, which a head must
+    /// name.
     pub(super) fn knows_head(&self) -> bool {
         self.raft.knows_members() && self.derived.is_complete()
     }
@@ -143,6 +150,7 @@ impl<D: Disk> Log<D> {
         let mut head = LogHead::of(entry).expect("checked when it arrived");
         let first_seq = head.first_seq();
         self.values.note_replaced(LogStart::of(Some(&head)));
+        // Nothing of the old log stays, so everything is truncated from index 0 on.
         self.streams.truncate(0);
         self.streams.trim(&self.wal, to.index.0, head.next_seq, head.catalog.take());
         self.encoder.next_seq = head.next_seq;
@@ -166,8 +174,8 @@ impl<D: Disk> Log<D> {
         Some(vec![entry])
     }
 
-    /// Records a head that the leader sent, although this log goes beyond it. The leader does that for a
-    /// node that has no space for the entries up to the one that trims.
+    /// Records a head that the leader sent, although this log goes beyond it. The leader does that
+    /// for a node that has no space for the entries up to the one that trims.
     pub(super) fn note_offered_head(&mut self, entry: &Entry) {
         let to = LogHead::outline(entry).expect("checked when it arrived").to();
         if to.index.0 >= self.wal.first_index() && self.raft.term_at(to.index) == Some(to.term) {
@@ -175,8 +183,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Requests the next trim that the applied entries ask for. An entry may trim less than an earlier
-    /// one, so each of them counts. It stays in `trims` until the trim is done.
+    /// Requests the next trim that the applied entries ask for. An entry may trim less than an
+    /// earlier one, so each of them counts. It stays in `trims` until the trim is done.
     pub(super) fn begin_trim(&mut self) -> Result<(), Fatal> {
         let first = self.wal.first_index();
         self.offered_head.take_if(|(to, _)| to.index.0 < first);
@@ -219,6 +227,7 @@ impl<D: Disk> Log<D> {
 
     /// Forgets what the log has trimmed, now that its head is durable.
     pub(super) fn end_trim(&mut self, host: &mut NodeParts<'_, D>) -> Result<(), Fatal> {
+        // The catalog and the requests in the head are decoded only if this node lacks them.
         let own = self.streams.catalog();
         let catalog = if own.is_plain() { 0 } else { own.index() };
         let head = trimmed_head_unless_seen(
@@ -226,7 +235,8 @@ impl<D: Disk> Log<D> {
             KnownTables { catalog, requests: self.derived.requests.is_complete() },
         );
         let mut head = head.map_err(fatal)?.expect("it was stored");
-        let (to, table) = (head.to().index, head.table.clone());
+        let to = head.to().index;
+        let table = head.table.clone();
         if to <= self.raft.base().index {
             // A head of the leader has replaced the whole log meanwhile.
             return Ok(());

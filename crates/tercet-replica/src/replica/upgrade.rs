@@ -1,4 +1,8 @@
 //! Raising the version of the cluster, and following a peer that has raised it (`version.rs`).
+//!
+//! The *version of the cluster* says what its nodes may write. A leader raises it when the programs
+//! of all members speak the higher one. It is no entry of the log: every message names it, and a
+//! node stores a higher one in its identity before it handles the message.
 
 use tercet_raft::{NodeId, NodeSet, RoleKind, Time};
 use tercet_wal::Disk;
@@ -14,13 +18,14 @@ impl<D: Disk> Replica<D> {
         Versions { cluster: self.identity.version, program: self.config.version_max }
     }
 
-    /// Returns the newest version that a peer's program speaks, if the peer has announced it lately.
+    /// Returns the newest version that a peer's program speaks, if the peer has announced it
+    /// lately.
     pub fn program_version_of(&self, peer: NodeId, now: Time) -> Option<u32> {
         Some(self.log()?.peer_versions.of(peer, now)?.program)
     }
 
-    /// Raises the version of the cluster to the newest one that this node speaks, if it leads and every
-    /// member speaks it. The call can be repeated.
+    /// Raises the version of the cluster to the newest one that this node speaks, if it leads and
+    /// every member speaks it. The call can be repeated.
     ///
     /// # Errors
     /// Returns [`Fatal`] if the replica must stop.
@@ -42,7 +47,8 @@ impl<D: Disk> Replica<D> {
         Ok(Ok(Upgrade { version, is_raised, awaited }))
     }
 
-    /// Takes over the version in a message of this cluster. Returns whether the message may be handled.
+    /// Takes over the version in a message of this cluster. Returns whether the message may be
+    /// handled.
     pub(super) fn on_versions(
         &mut self,
         now: Time,

@@ -1,4 +1,14 @@
-//! Writing `values.log` up to the applied index.
+//! Writing `values.log` up to the applied index. That file is a copy of the stream `default` for
+//! people, with one line for each record.
+//!
+//! `ValuesWriter` lives on the driver, and lends the file to one background job at a time. A job
+//! does one *slice* of the work. What happens to the log meanwhile is noted, and told to the file
+//! when it is back.
+//!
+//! After a start, the lines in the file are *unconfirmed*: they are compared with the log instead
+//! of being written. Lines beyond the end of the log are *unknown*, and their file is kept in
+//! `lost/` for an operator. Records whose entries are trimmed are *missing*, and are read from
+//! their copies.
 
 use std::collections::VecDeque;
 use std::io;
@@ -33,7 +43,8 @@ impl<D: Disk> Replica<D> {
         self.log().is_some_and(|log| log.values.is_behind(&log.wal, log.applied))
     }
 
-    /// Returns whether the disk had no space for the last trim, or for its entry. The node keeps trying.
+    /// Returns whether the disk had no space for the last trim, or for its entry. The node keeps
+    /// trying.
     pub fn cannot_trim(&self) -> bool {
         self.log().is_some_and(|log| log.values.awaits_trim)
     }
@@ -54,9 +65,13 @@ impl<D: Disk> Replica<D> {
 /// The position of the file after its last job.
 #[derive(Clone, Copy, Debug)]
 struct FilePosition {
+    /// No line is of an earlier record than this.
     oldest_seq: u64,
+    /// The index of the last entry whose lines are in the file.
     written: u64,
+    /// The index of the last entry whose lines were there before the start.
     confirmed: u64,
+    /// Whether some lines have still to be compared with the log.
     is_unconfirmed: bool,
 }
 
@@ -76,6 +91,7 @@ impl FilePosition {
 pub(super) struct ValuesWriter<D: Disk> {
     /// The file; `None` while a job has it. Changes to it meanwhile wait in the fields below.
     file: Option<ValuesFile<D::File>>,
+    /// The position of the file, which can be read while a job has it.
     seen: FilePosition,
     start: LogStart,
     /// Whether the next records cannot be read now. The next check tries again.
@@ -84,14 +100,17 @@ pub(super) struct ValuesWriter<D: Disk> {
     truncated_from: Option<u64>,
     /// The first record after a trim.
     trimmed_before: Option<u64>,
+    /// Whether a check of the file was skipped because a job had it.
     is_check_due: bool,
     /// Whether the next job deletes the file, and begins it again from the first record of the log.
     rebuilds: bool,
     /// Whether the file stays empty, because a trim needs its space.
     awaits_trim: bool,
+    /// The reason why the last write failed.
     error: Option<String>,
     /// The last written index at the last warning about such an error.
     warned_at: Option<u64>,
+    /// The files in `lost/` with unknown lines.
     kept: Vec<String>,
 }
 
@@ -142,10 +161,12 @@ impl<D: Disk> ValuesWriter<D> {
 
     /// Records that a head has replaced the whole log.
     pub(super) const fn note_replaced(&mut self, start: LogStart) {
-        (self.start, self.awaits_trim) = (start, false);
+        self.start = start;
+        self.awaits_trim = false;
     }
 
-    /// Records that the log was trimmed. On a full disk the lines of all trimmed records go at once.
+    /// Records that the log was trimmed. On a full disk the lines of all trimmed records go at
+    /// once.
     pub(super) fn note_trimmed(&mut self, start: LogStart, is_full: bool) {
         let before = std::mem::replace(&mut self.start, start);
         // Cleaning mostly keeps all records of `default`.
@@ -198,7 +219,8 @@ impl<D: Disk> ValuesWriter<D> {
 
     /// Checks whether another program has changed the file, or deleted one that was kept.
     pub(super) fn check(&mut self, disk: &mut D, effects: &mut VecDeque<Effect>) {
-        (self.is_check_due, self.is_stalled) = (self.file.is_none(), false);
+        self.is_check_due = self.file.is_none();
+        self.is_stalled = false;
         let Some(file) = self.file.as_ref().filter(|_| !self.rebuilds) else { return };
         if !file.is_intact(disk).unwrap_or(false) {
             let text = "values.log was deleted, replaced or edited: it is made again from the log";
@@ -231,8 +253,8 @@ impl<D: Disk> ValuesWriter<D> {
         has_next || file.has_trimmed() || file.has_unknown() || file.pending_bytes() > 0
     }
 
-    /// Returns the records that the next job needs, because only copies of them are left. The file must be
-    /// [behind](Self::is_behind).
+    /// Returns the records that the next job needs, because only copies of them are left. The file
+    /// must be [behind](Self::is_behind).
     pub(super) fn missing(&mut self) -> Option<std::ops::Range<u64>> {
         let file = self.file.as_mut().expect("no other job has it");
         self.rebuilds |= file.written() + 1 < self.start.index && !file.skip_to(self.start);
@@ -245,7 +267,8 @@ impl<D: Disk> ValuesWriter<D> {
         self.is_stalled = true;
     }
 
-    /// Plans the next slice, after a call of [`Self::missing`]. `copies` are the first of those records.
+    /// Plans the next slice, after a call of [`Self::missing`]. `copies` are the first of those
+    /// records.
     pub(super) fn begin_job(
         &mut self,
         wal: &Wal<D>,
@@ -254,17 +277,23 @@ impl<D: Disk> ValuesWriter<D> {
     ) -> ValuesJob<D::File> {
         let file = self.file.take().expect("no other job has it");
         let rebuilds = std::mem::take(&mut self.rebuilds);
-        let mut left = match file.is_unconfirmed() {
-            _ if rebuilds || file.has_trimmed() || !file.missing().is_empty() => 0,
-            true => CONFIRM_SLICE_BYTES,
-            false => VALUES_SLICE_BYTES,
+        // The bytes of entries that this slice may still take. It takes none if other work is
+        // first.
+        let mut left = if rebuilds || file.has_trimmed() || !file.missing().is_empty() {
+            0
+        } else if file.is_unconfirmed() {
+            CONFIRM_SLICE_BYTES
+        } else {
+            VALUES_SLICE_BYTES
         };
-        let (mut next, end) = (file.written() + 1, file.next_end(applied));
+        let mut next = file.written() + 1;
+        let end = file.next_end(applied);
         let mut parts = Vec::new();
         while next <= end && left > 0 {
             let part = wal.find(next, end, left.min(VALUES_WRITE_BYTES));
             let (count, bytes) = part.as_ref().map_or((0, left), StoredEntries::size);
-            (next, left) = (next + count, left.saturating_sub(bytes));
+            next += count;
+            left = left.saturating_sub(bytes);
             parts.push(part);
         }
         ValuesJob {
@@ -288,7 +317,9 @@ impl<D: Disk> ValuesWriter<D> {
         effects: &mut VecDeque<Effect>,
     ) -> Result<(), ValuesFailure> {
         let ValuesJob { file, rebuilds, kept, notices, failure, .. } = job;
-        (self.seen, self.file) = (FilePosition::of(&file), Some(file));
+        self.seen = FilePosition::of(&file);
+        self.file = Some(file);
+        // While the job ran, it may have been decided that the file is made again.
         let was_given_up = self.rebuilds;
         self.rebuilds |= rebuilds;
         self.kept = kept.unwrap_or_else(|| std::mem::take(&mut self.kept));
@@ -362,6 +393,7 @@ impl<F: DiskFile> ValuesJob<F> {
         }
     }
 
+    /// Does the slice: makes the file again, or else adds the copies and then the entries.
     fn advance<D: Disk<File = F>>(&mut self, disk: &mut D) -> Result<(), ValuesFailure> {
         if self.rebuilds {
             return self.rebuild(disk).map_err(ValuesFailure::File);
@@ -406,8 +438,8 @@ impl<F: DiskFile> ValuesJob<F> {
     }
 
     /// Handles a `values.log` that is longer than the log was at the start. If the rest has whole
-    /// lines, they may be committed records that the log lacks (docs/internals/rejoin.md, "What values.log
-    /// knows"). The file is then kept for people. Otherwise the rest is truncated.
+    /// lines, they may be committed records that the log lacks (docs/internals/rejoin.md, "What
+    /// values.log knows"). The file is then kept for people. Otherwise the rest is truncated.
     fn give_up_unknown<D: Disk<File = F>>(&mut self, disk: &mut D) -> io::Result<()> {
         let (count, is_part) = self.file.count_unknown()?;
         if count == 0 {

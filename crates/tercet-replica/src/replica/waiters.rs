@@ -1,5 +1,9 @@
 //! The requests that wait for the log: submits for their commit, and reads for an applied index.
 //! Each of them gets exactly one answer.
+//!
+//! A *submit* is a client's request with an entry. A *barrier* is a linearizable read that a leader
+//! has confirmed. The driver knows each by its *tag*. The *throttle* slows a writer whose topic
+//! grows too fast: it holds the answer back for a while, although the entry is committed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -11,16 +15,22 @@ use crate::dedup::{KEPT_MS, RequestRecord};
 use crate::io::{Effect, SubmitError, Submitted};
 use crate::{Command, Order, Request, RequestName};
 
-/// The longest time for which the throttle holds an answer back. It is well below the usual timeouts of clients.
+/// The longest time for which the throttle holds an answer back. It is well below the usual
+/// timeouts of clients.
 pub(super) const HOLD_MAX: Duration = Duration::from_secs(2);
 
-/// What the answer to a request needs of it.
+/// The parts of a request that are needed to answer it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Requester {
+    /// The driver's number for the request.
     pub(super) tag: u64,
+    /// Its place among the requests of its connection.
     pub(super) order: Order,
+    /// Whether the answer waits until every member has the entry.
     pub(super) wait_all: bool,
+    /// Whether it has an idempotency key. The answer then says how long that is remembered.
     pub(super) has_key: bool,
+    /// Whether the answer has results: those of operations, or a producer's new epoch.
     pub(super) has_results: bool,
     /// The throttle that delays a successful answer, and the deadline of that delay.
     pub(super) hold: Option<(Hold, Time)>,
@@ -28,7 +38,14 @@ pub(super) struct Requester {
 
 impl Requester {
     pub(super) fn of(tag: u64, request: &Request) -> Self {
-        let gets_epoch = matches!(&request.command, Command::Transaction(it) if matches!(it.step, TransactionStep::Init { .. } | TransactionStep::EndEpoch { .. }));
+        let gets_epoch = if let Command::Transaction(transaction) = &request.command {
+            matches!(
+                transaction.step,
+                TransactionStep::Init { .. } | TransactionStep::EndEpoch { .. }
+            )
+        } else {
+            false
+        };
         Self {
             tag,
             order: request.order,
@@ -44,8 +61,11 @@ impl Requester {
 #[derive(Clone, Debug)]
 pub(super) struct PendingSubmit {
     pub(super) caller: Requester,
+    /// The term of its entry, or 0 if that is trimmed.
     pub(super) term: u64,
+    /// The index and the results of its entry.
     pub(super) record: RequestRecord,
+    /// Whether an earlier attempt has appended the entry.
     pub(super) duplicate: bool,
 }
 
@@ -102,7 +122,8 @@ impl Waiters {
     }
 
     /// Answers the submits whose records are durable on a majority, or on all members if they wait
-    /// for that. This node need not be part of the majority: committed entries are kept in any case.
+    /// for that. This node need not be part of the majority: committed entries are kept in any
+    /// case.
     pub(super) fn answer_submits(
         &mut self,
         raft: &Raft,
@@ -128,6 +149,7 @@ impl Waiters {
             }
         }
         if raft.role() != RoleKind::Leader {
+            // Only a leader throttles, so all held answers go out.
             self.release(Time::default(), |_| false, effects);
             // This node cannot know what becomes of the other records.
             self.truncate(0, effects);

@@ -1,5 +1,5 @@
-//! A client's request, as it goes from the port to its entry. It has three parts that do not depend on each
-//! other:
+//! A client's request, as it goes from the port to its entry. It has three parts that do not depend
+//! on each other:
 //!
 //! | | says | a submit over HTTP | a batch of Kafka |
 //! | --- | --- | --- | --- |
@@ -36,7 +36,8 @@ pub struct Request {
     pub wait_all: bool,
 }
 
-/// What a [`Request`] does. Only operations need a name: the other commands can be repeated without harm.
+/// What a [`Request`] does. Only operations need a name: the other commands can be repeated without
+/// harm.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Command {
     /// Carries out all of these steps, in order, or none. The answer has a result for each.
@@ -63,15 +64,16 @@ pub enum Command {
     Transaction(TransactionRequest),
 }
 
-/// The name of a request. As long as the log remembers it, no other request with that name is appended.
+/// The name of a request. As long as the log remembers it, no other request with that name is
+/// appended.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum RequestName {
     /// Each repetition is carried out again.
     None,
     /// An idempotency key that a user chose. It has 1 to [`KEY_BYTES_MAX`] bytes.
     Key(Arc<str>),
-    /// A number in a session. Programs use these, because the log needs to remember only the few requests
-    /// without an answer.
+    /// A number in a session. Programs use these, because the log needs to remember only the few
+    /// requests without an answer.
     Session(Numbered),
     /// A batch of an idempotent producer. The catalog remembers its last five for each stream.
     Producer(Sequence),
@@ -79,14 +81,15 @@ pub enum RequestName {
 
 /// The conditions under which a request keeps its place among others.
 ///
-/// A Kafka producer sends batches 1, 2 and 3 without waiting. If 2 is refused, it sends that again later. So 3
-/// must be refused, too, or it would overtake 2.
+/// A Kafka producer sends batches 1, 2 and 3 without waiting. If 2 is refused, it sends that again
+/// later. So 3 must be refused, too, or it would overtake 2.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Order {
     /// If set, only the leader of this term appends the request.
     pub term: Option<u64>,
-    /// If set, a connection and the request's number in it. Number 0 begins anew, and must wait until all
-    /// earlier ones have succeeded. Any other needs the one before it to be appended in the same term.
+    /// If set, a connection and the request's number in it. Number 0 begins anew, and must wait
+    /// until all earlier ones have succeeded. Any other needs the one before it to be appended in
+    /// the same term.
     pub place: Option<(u64, u64)>,
 }
 
@@ -110,7 +113,8 @@ pub const fn session_id(nonce: u64, index: u64) -> u128 {
 impl Request {
     /// Returns the request of an anonymous client, without a name and without an order.
     pub fn new(command: Command) -> Self {
-        let (client, name) = (ClientName::ANONYMOUS, RequestName::None);
+        let client = ClientName::ANONYMOUS;
+        let name = RequestName::None;
         Self { client, name, order: Order::default(), command, wait_all: false }
     }
 
@@ -129,7 +133,8 @@ impl Request {
         if let Command::Operations(operations) = &self.command { operations } else { &[] }
     }
 
-    /// Returns what the streams decide on, or `None` if the replica carries the request out by itself.
+    /// Returns what the streams decide on, or `None` if the replica carries the request out by
+    /// itself.
     pub(crate) fn write(&self) -> Option<StreamWrite<'_>> {
         Some(match &self.command {
             Command::Operations(operations) => match (&self.name, &operations[..]) {
@@ -157,7 +162,8 @@ impl Request {
         self.operations().iter().map(Operation::record_count).sum()
     }
 
-    /// Returns whether the request cannot be forwarded. Kafka's clients and importers send such ones to the leader.
+    /// Returns whether the request cannot be forwarded. Kafka's clients and importers send such
+    /// ones to the leader.
     pub fn is_local(&self) -> bool {
         let is_local = |step: &Operation| {
             matches!(
@@ -193,7 +199,8 @@ impl Request {
         }
     }
 
-    /// Returns the request with this label. Its operations count only if the label is a name.
+    /// Returns the request with this label: the reverse of `label`. Its operations count only if
+    /// the label is a name. A name without operations asks for the answer to the earlier request.
     pub fn with_label(label: RequestId, operations: Vec<Operation>) -> Self {
         let name = match label {
             RequestId::Member(change) => return Self::new(Command::Member(change)),
