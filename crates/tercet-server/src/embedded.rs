@@ -1,4 +1,5 @@
-//! A node inside another program.
+//! A node inside another program. It runs on threads of its own, and the program uses it through
+//! an ordinary client.
 
 use tercet_client::{Access, Client};
 use tokio::sync::oneshot;
@@ -40,6 +41,8 @@ impl Node {
         let (ready, is_ready) = oneshot::channel();
         let (stop, stopped) = oneshot::channel::<()>();
         let (end, ended) = oneshot::channel();
+        // The credentials for this program's own client, whose name is "embedded". The list is
+        // never empty, and has the best first: a token, a certificate, or `None` for no TLS.
         let access = config.security.accesses("embedded").remove(0);
         // A certificate of a PKI names the advertised host, and perhaps not the IP address.
         let is_by_name = matches!(access, Some(Access::Certificate(_)));
@@ -54,6 +57,7 @@ impl Node {
         };
         let thread = std::thread::Builder::new().name("tercet-driver".to_owned()).spawn(serve);
         thread.map_err(|error| ServeError::Internal(error.to_string()))?;
+        // If the start fails, the thread drops `ready` and sends its error to `ended`.
         let Ok(listening) = is_ready.await else {
             let why = || ServeError::Internal("the node ended before it was ready".to_owned());
             return Err(ended.await.ok().and_then(Result::err).unwrap_or_else(why));

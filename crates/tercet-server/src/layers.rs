@@ -14,6 +14,7 @@ const LAYERS: [&[&[&str]]; 6] = [
     &[&["budget", "config", "history", "lab", "metrics", "peer", "protocol", "security"]],
 ];
 
+/// Returns the number of a module's layer, and that of its group in the layer.
 fn place_of(module: &str) -> Option<(usize, usize)> {
     LAYERS.iter().enumerate().find_map(|(layer, groups)| {
         Some((layer, groups.iter().position(|group| group.contains(&module))?))

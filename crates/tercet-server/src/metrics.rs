@@ -1,5 +1,8 @@
 //! The metrics of a node. Each node has its own registry, so that several nodes in one process do
 //! not mix.
+//!
+//! The driver and the service set them through the `note_…` and `observe_…` methods. The help
+//! texts in the `register…` functions say what each one means.
 
 mod certificates;
 

@@ -181,9 +181,9 @@ impl KafkaListener {
 /// Returns the address of a listener that advertises none. It has the host of the client port if it
 /// listens there.
 fn default_address(listen: SocketAddr, config: &ServerConfig) -> String {
-    let is_shared = listen.ip().is_unspecified() || listen.ip() == config.listen.ip();
+    let is_on_client_host = listen.ip().is_unspecified() || listen.ip() == config.listen.ip();
     match config.client_address().rsplit_once(':') {
-        Some((host, _)) if is_shared => format!("{host}:{}", listen.port()),
+        Some((host, _)) if is_on_client_host => format!("{host}:{}", listen.port()),
         _ => listen.to_string(),
     }
 }

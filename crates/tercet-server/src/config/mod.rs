@@ -188,6 +188,7 @@ impl Limits {
     /// Returns the size of the largest request in any protocol, including the framing of its
     /// values.
     pub(crate) fn message_bytes_max(&self) -> usize {
+        // It allows 8 bytes for each record, and 64 KiB for the rest of the message.
         let framing = self.request_records_max.saturating_mul(8).saturating_add(64 << 10);
         self.request_bytes_max.saturating_add(framing)
     }

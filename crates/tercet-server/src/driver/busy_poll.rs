@@ -11,6 +11,7 @@ const SLOW_YIELD: Duration = Duration::from_millis(1);
 /// This much delay within one [`WINDOW`] starts a backoff. The node's own load causes less, and
 /// gains from polling.
 const DELAY_MAX: Duration = Duration::from_millis(24);
+/// The time over which delays are added up.
 const WINDOW: Duration = Duration::from_millis(60);
 /// How long the driver then does not poll.
 const BACKOFF: Duration = Duration::from_secs(1);
@@ -18,9 +19,11 @@ const BACKOFF: Duration = Duration::from_secs(1);
 /// Decides whether the driver polls again or sleeps.
 #[derive(Debug)]
 pub(crate) struct BusyPoll {
+    /// How long the driver polls after an arrival.
     time: Duration,
-    looks: PollPhase,
+    phase: PollPhase,
     window: Option<DelayWindow>,
+    /// The driver does not poll before this time.
     backoff_end: Option<Instant>,
 }
 
@@ -45,12 +48,12 @@ enum PollPhase {
 impl BusyPoll {
     /// Creates a policy that polls for `time` after each arrival. With zero it never polls.
     pub(crate) const fn new(time: Duration) -> Self {
-        Self { time, looks: PollPhase::Rests, window: None, backoff_end: None }
+        Self { time, phase: PollPhase::Rests, window: None, backoff_end: None }
     }
 
     /// Notes that an input has arrived from outside the driver.
     pub(crate) const fn note_arrival(&mut self) {
-        self.looks = PollPhase::Begins;
+        self.phase = PollPhase::Begins;
     }
 
     /// Lets other threads that are ready to run go first.
@@ -74,7 +77,7 @@ impl BusyPoll {
     /// Returns whether to poll again at once if nothing has arrived. While a write runs, the next
     /// input is mostly its end, so a `write_end` after the polling time makes polling useless.
     pub(crate) fn looks_again(&mut self, now: Instant, write_end: Option<Instant>) -> bool {
-        let until = match self.looks {
+        let until = match self.phase {
             PollPhase::Rests => return false,
             PollPhase::Begins => now + self.time,
             PollPhase::Until(until) => until,
@@ -82,7 +85,7 @@ impl BusyPoll {
         let again = now < until
             && write_end.is_none_or(|end| end <= until)
             && self.backoff_end.is_none_or(|end| end <= now);
-        self.looks = if again { PollPhase::Until(until) } else { PollPhase::Rests };
+        self.phase = if again { PollPhase::Until(until) } else { PollPhase::Rests };
         again
     }
 }

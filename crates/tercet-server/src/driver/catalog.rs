@@ -3,6 +3,9 @@
 //! The catalog may lag behind the applied entries. So in each turn [`Driver::follow_catalog`]
 //! serves the requests that it has caught up with, and wakes the readers of the streams that have
 //! changed.
+//!
+//! A *follower* here is a reader that waits at the end of a stream, and not a role of Raft. A
+//! request's *barrier* is confirmed when this node has applied all that was committed before it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Weak;
@@ -23,6 +26,7 @@ use crate::command::{CatalogView, StreamBounds, lost_state, read_error};
 #[derive(Debug)]
 struct Published {
     name: Name,
+    /// Each follower holds a receiver, so a closed channel means that none is left.
     ends: watch::Sender<Ends>,
     /// It is dropped after `ends`, so that the consumers find that channel closed when they wake.
     consumers: StreamFollowers,
@@ -72,17 +76,19 @@ struct ConfirmedRequest {
 pub(super) struct CatalogWaiters {
     /// Their indexes and their deadlines rise from front to back.
     requests: VecDeque<ConfirmedRequest>,
-    /// The ends of each stream that has followers, by its id and by what they see.
+    /// The ends of each stream that has followers, by its id and by whether they see the records of
+    /// open transactions.
     bounds: BTreeMap<(u64, Isolation), Published>,
-    /// The dispatchers of queues, by the ids of their streams. They also wait for steps of jobs,
-    /// which move no end.
+    /// The dispatchers of queues, by the ids of their streams. They are also woken when a job
+    /// changes its state, which moves no end of the stream.
     dispatchers: BTreeMap<u64, StreamFollowers>,
-    /// Whether this node led when they were last published.
+    /// Whether this node led at the last call of `follow_leadership`.
     has_led: bool,
     pub(super) partitions: PartitionWaiters,
 }
 
 impl CatalogWaiters {
+    /// Registers a dispatcher, which `wake` wakes when one of these streams changes.
     pub(super) fn watch(&mut self, streams: Vec<u64>, wake: &Weak<Notify>) {
         for id in streams {
             self.dispatchers.entry(id).or_default().add(wake);
@@ -154,6 +160,7 @@ impl Driver<'_> {
         }
     }
 
+    /// Wakes the readers and dispatchers of the streams that have changed since the last call.
     fn wake_followers(&mut self) {
         match self.replica.take_touched() {
             Touched::All => {
@@ -188,8 +195,10 @@ impl Driver<'_> {
         }
     }
 
+    /// Returns a copy of the catalog, which any thread may read.
     pub(super) fn view(&self) -> Result<Box<CatalogView>, ApiError> {
         let catalog = self.replica.inspect(Catalog::clone).map_err(read_error)?;
+        // A plain log has only values of `default`, which its catalog does not describe.
         let plain = catalog.is_plain().then(|| self.replica.stream(&Name::default_stream()));
         Ok(Box::new(CatalogView {
             catalog,
@@ -210,7 +219,8 @@ impl Driver<'_> {
         let ids = (first, Isolation::Committed)..=(last, Isolation::Uncommitted);
         let ended = self.catalog.bounds.extract_if(ids, |(id, isolation), known| {
             let found = self.replica.ends_of(&known.name).ok().flatten();
-            let Some((_, ends)) = found.filter(|(found, _)| found == id) else { return true };
+            // With another id, the stream was deleted and created again.
+            let Some((_, ends)) = found.filter(|(found_id, _)| found_id == id) else { return true };
             let before = *known.ends.borrow();
             if before != ends {
                 known.ends.send_replace(ends);

@@ -1,4 +1,15 @@
-//! The node's diagnosis of itself. Its probes, its metrics and the page all show this one.
+//! The node's diagnosis of itself. Its probes, its metrics and the web UI all show this one.
+//!
+//! Four times a second, and at once after a change of its role or its links, the node judges its
+//! own status by the rules of `tercet explain`:
+//!
+//! ```text
+//!   status ─► explain ─┬─► the metrics
+//!                      ├─► `Health`: one sentence for those who watch the node
+//!                      └─► `Condition`: what handlers read without asking the driver
+//! ```
+//! A node is *unready* if clients should use another one. A *standstill* is a cluster that does
+//! not begin, although the node has nobody left to wait for.
 
 use std::time::{Duration, Instant};
 
@@ -13,6 +24,8 @@ use crate::command::Condition;
 
 /// The longest time between two diagnoses.
 const EVERY: Duration = Duration::from_millis(250);
+/// The same while a follower waits to learn from its leader how far it is behind.
+const EVERY_WHILE_LAG_UNKNOWN: Duration = Duration::from_millis(10);
 /// A node whose write to the log takes longer than this is not ready. A leader has stepped down by
 /// then.
 const STALLED: Duration = Duration::from_secs(12);
@@ -23,7 +36,9 @@ const FORMING: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Standstill {
     No,
+    /// It has lasted since then, and is logged if it lasts for `FORMING`.
     Since(Instant),
+    /// It was logged, and is not logged again while it lasts.
     Told,
 }
 
@@ -47,11 +62,13 @@ impl Driver<'_> {
         let awaits_named_cluster = status.raft.is_none() && self.desk.options.cluster_id.is_some();
         let stands_still = has_found_no_log(&status) || awaits_named_cluster;
         self.standstill = match self.standstill {
+            // An empty node that waits for `tercet form` says so at once, and only once.
             Standstill::No | Standstill::Since(_) if status.awaits_order => {
                 self.advise_forming();
                 Standstill::Told
             }
             Standstill::Told if status.awaits_order => Standstill::Told,
+            // A fenced node is shut out of its cluster, which is a problem of its own.
             _ if !stands_still || self.replica.fenced().is_some() => Standstill::No,
             Standstill::No => Standstill::Since(now),
             Standstill::Since(since) if now.duration_since(since) >= FORMING => {
@@ -83,6 +100,7 @@ impl Driver<'_> {
     pub(super) fn diagnose(&mut self) {
         let now = Instant::now();
         let knows_revocations = self.replica.knows_revocations();
+        // Requests of clients depend on this flag, so its change is published at once.
         if self.diagnosis_due.is_some_and(|due| now < due)
             && self.desk.condition.borrow().knows_revocations == knows_revocations
         {
@@ -105,8 +123,8 @@ impl Driver<'_> {
             is_lag_unknown: self.replica.behind(self.now()) == Some(Behind::Unknown),
         };
         if symptoms.is_lag_unknown && self.leader().is_some() {
-            // The leader's next message ends this.
-            self.diagnosis_due = Some(now + EVERY / 25);
+            // The leader's next message tells the lag, and the node may be ready then.
+            self.diagnosis_due = Some(now + EVERY_WHILE_LAG_UNKNOWN);
         }
         let unready = self.why_unready(&said, symptoms);
 
@@ -114,6 +132,7 @@ impl Driver<'_> {
         self.update_metrics(free_bytes);
         self.desk.reporter.health(health(said, faults));
 
+        // A node has no core until it has a cluster, and publishes no ids before that.
         let raft = self.replica.raft();
         let next = Condition {
             unready,
@@ -131,7 +150,7 @@ impl Driver<'_> {
             at: now,
         };
         self.desk.condition.send_if_modified(|condition| {
-            // A new time alone wakes nobody.
+            // With the same time in both, only a change of another field wakes the watchers.
             condition.at = now;
             let before = std::mem::replace(condition, next);
             before != *condition
@@ -176,8 +195,9 @@ impl Driver<'_> {
     }
 }
 
-/// Returns the most important sentence of a diagnosis, followed by the `faults` of the lab. A
-/// summary has no full stop at its end, and a finding has one.
+/// Returns the most important sentence of a diagnosis, followed by the `faults` that the lab has
+/// injected, or `None` if the node is healthy. Without a quorum that sentence is the summary, and
+/// otherwise the first finding. A summary has no full stop at its end, and a finding has one.
 fn health(said: ExplainResponse, faults: Option<String>) -> Option<Health> {
     let ExplainResponse { level, summary, findings, .. } = said;
     let finding = if level == NO_QUORUM { None } else { findings.into_iter().next() };

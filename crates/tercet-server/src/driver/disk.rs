@@ -42,7 +42,7 @@ impl Driver<'_> {
                 self.desk.metrics.begin_flush(begun);
                 self.syncer.begin(pending, begun, self.desk.lab.sync_delay());
             }
-            // Corrupt entries were repaired.
+            // The replica has repaired corrupt entries instead, which may have effects.
             None => self.act(),
         }
         Ok(())
@@ -67,9 +67,12 @@ impl Driver<'_> {
             return;
         }
         let now = Instant::now();
+        // New lines wait from the first turn that sees them. The time is cleared when a job begins
+        // at or after it.
         let due = self.values_due.unwrap_or(now + VALUES_DELAY);
         self.values_due = self.replica.needs_values().then_some(due);
-        if let Some(job) = self.replica.begin_job(self.now(), due <= now) {
+        let are_values_due = due <= now;
+        if let Some(job) = self.replica.begin_job(self.now(), are_values_due) {
             self.jobs.begin(job);
             self.job_began = Some(now);
             self.values_due.take_if(|due| *due <= now);
@@ -83,7 +86,8 @@ impl Driver<'_> {
             self.end_flush(synced)?;
         }
         self.replica.flush(self.now())?;
-        // A file that is made anew may need minutes. The next start goes on with it.
+        // To make `values.log` anew may take minutes. So no job begins after a second, and the next
+        // start does the rest.
         let end = Instant::now() + Duration::from_secs(1);
         loop {
             let has_work =

@@ -1,4 +1,7 @@
-//! The answers to requests that fail, each with the next step.
+//! Turns the replica's refusals into errors for clients. Each says why, and what to do next.
+//!
+//! `submit_error` has the mapping. The first part of the file words the advice for full disks,
+//! which depends on whether a deletion would free space.
 
 use std::path::Path;
 
@@ -20,9 +23,11 @@ fn or_delete(cleaning: &CleaningStatus) -> String {
     if cleaning.live_bytes < cleaning.remedy_bytes {
         return ". The streams hold so little that a deletion may not be enough".to_owned();
     }
+    // Small records count for more in the sizes of their streams than they free on the disk.
     let mib = cleaning.remedy_bytes.div_ceil(1 << 20);
     let counted = cleaning.remedy_counted_bytes.div_ceil(1 << 20);
-    let amount = if counted <= mib + 1 + mib / 8 {
+    let are_about_equal = counted <= mib + 1 + mib / 8;
+    let amount = if are_about_equal {
         format!("{counted} MiB of records")
     } else {
         format!("{mib} MiB of large records, or {counted} MiB of small ones")
@@ -53,7 +58,8 @@ impl Driver<'_> {
         if !self.replica.alarms().disk_full {
             return advice;
         }
-        match bytes_in(&self.config.data.join("lost")) >> 20 {
+        let lost_mib = bytes_in(&self.config.data.join("lost")) >> 20;
+        match lost_mib {
             0 => advice,
             mib => format!(
                 "{advice}. In the directory of {}, lost/ has {mib} MiB from before the node lost its state: \
@@ -69,7 +75,8 @@ impl Driver<'_> {
         let reserve = cleaning.reserve_bytes;
         let disk_reserve = self.config.disk_reserve_bytes;
         let free = self.replica.free_bytes();
-        // Copies leave a quarter of the disk's reserve, and need a small segment.
+        // Cleaning frees a segment by copying its live records. It leaves a quarter of the disk's
+        // reserve untouched, and needs a small segment of 1 MiB for the copies.
         let cannot_copy = free.is_some_and(|free| free < disk_reserve / 4 + (1 << 20));
         if self.replica.cannot_trim() || reserve > 0 && cannot_copy {
             return format!(
@@ -144,6 +151,7 @@ impl Driver<'_> {
         ApiError::new(Reason::NoLeader, why)
     }
 
+    /// Returns the error for a submit that the replica has refused.
     pub(super) fn submit_error(&self, error: SubmitError) -> ApiError {
         match error {
             SubmitError::NotLeader | SubmitError::Transferring => match self.leader() {
@@ -233,6 +241,7 @@ impl Driver<'_> {
         }
     }
 
+    /// Returns the answer to a transfer of leadership: the slot of the new leader, or the error.
     pub(super) fn transferred(
         &self,
         result: Result<NodeId, TransferError>,

@@ -10,7 +10,8 @@ use tercet_replica::NoticeKind;
 use super::Driver;
 
 impl Driver<'_> {
-    /// Explains the loss that a notice of this kind is about, if it is about one.
+    /// Explains the loss that a notice of this kind is about, if it is about one. The lab also gets
+    /// the name of the scenario that shows such a loss.
     pub(super) fn explain_loss(&mut self, kind: NoticeKind) {
         let wal = || self.config.data.join("wal");
         let (text, scenario) = match kind {

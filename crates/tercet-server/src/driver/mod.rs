@@ -104,6 +104,7 @@ pub(crate) struct DriverChannels {
     pub(crate) options: ServerOptions,
     /// The index up to which the catalog has seen the log.
     pub(crate) catalog_index: Arc<AtomicU64>,
+    /// Notified while this node leads and a queue has jobs that were given up.
     pub(crate) dead_jobs: Arc<tokio::sync::Notify>,
 }
 
@@ -117,7 +118,7 @@ pub(crate) enum DriverEnd {
     StateLost(String),
     /// The node is no member any more.
     Removed(String),
-    /// The node was fenced. The caller must open it again.
+    /// The node was fenced: its log is not that of the real cluster. The caller must open it again.
     Fenced,
 }
 
@@ -173,6 +174,7 @@ struct PlannedStop {
 /// request.
 struct Driver<'a> {
     config: &'a ServerConfig,
+    /// The channels to the rest of the process, and all else that outlives this driver.
     desk: &'a mut DriverChannels,
     /// The worker threads are declared before `replica`, so that they end first. The replica's lock
     /// on the directory must not be released while one of them uses its files.
@@ -190,6 +192,7 @@ struct Driver<'a> {
     decoders: Worker<Vec<ReadJob>, Vec<ReadJob>>,
     replica: Replica<FileDisk>,
     links: Links,
+    /// What this node says of itself in handshakes.
     local: Rc<Local>,
     peers: BTreeMap<NodeId, PeerLink>,
     /// When the next diagnosis is due; `None` if something has changed.
@@ -294,6 +297,7 @@ impl Driver<'_> {
             if self.replica.staged_bytes() >= DRAIN_BYTES {
                 break;
             }
+            // Votes and heartbeats go first, then entries, and clients last.
             if let Ok(arrived) = mailbox.control.try_recv() {
                 self.on_arrived(arrived)?;
             } else if let Ok(event) = mailbox.events.try_recv() {

@@ -1,5 +1,8 @@
 //! What the node reports while it runs: to the log for people, to those who watch it, to the lab
 //! and to the metrics.
+//!
+//! `publish` runs in every turn. `desk` is the driver's access to the rest of the process, and its
+//! `reporter` keeps the history that `/v1/watch` shows.
 
 use tercet_raft::{NodeId, RoleKind};
 use tercet_replica::Level;
@@ -34,10 +37,10 @@ impl Driver<'_> {
             return;
         }
         let status = self.replica.raft().map(|raft| raft.status());
-        let cut = |peer: &&NodeId| self.desk.lab.is_cut(**peer);
-        let cut = self.peers.keys().filter(cut).map(|peer| peer.slot()).collect();
+        let is_cut_by_lab = |peer: &&NodeId| self.desk.lab.is_cut(**peer);
+        let cut = self.peers.keys().filter(is_cut_by_lab).map(|peer| peer.slot()).collect();
         let replica = &self.replica;
-        // A log that cannot be read stops the node at another place.
+        // An error is ignored here: the replica stops the node when it needs these entries itself.
         let read = |from| replica.logged(from, ENTRIES_MAX).unwrap_or_default();
         let base = replica.raft().map_or(0, |raft| raft.base().index.0);
         self.desk.reporter.trimmed(base);
@@ -70,6 +73,7 @@ impl Driver<'_> {
         }
         let role = self.replica.raft().map(|raft| raft.role());
         if role != self.role || has_other_leader {
+            // The diagnosis below then runs at once.
             self.diagnosis_due = None;
         }
         self.desk.progress.send_if_modified(|progress| std::mem::replace(progress, next) != next);

@@ -1,5 +1,8 @@
 //! The start and the end of a driver: it opens the data directory, starts the links and the worker
 //! threads, runs the loop, and tells its caller why that has ended.
+//!
+//! `desk` has what outlives a driver, such as the channels of clients: a node that has lost its
+//! state gets a new driver in the same process.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -183,7 +186,7 @@ impl<'a> Driver<'a> {
             self.explain_loss(NoticeKind::ValuesRepaired);
         }
         self.desk.reporter.opened();
-        // The driver before may have ended in a write.
+        // The previous driver may have ended during a write, which the metrics still show.
         self.desk.metrics.end_flush();
     }
 }

@@ -1,4 +1,4 @@
-//! The partitions that Kafka's consumers ask a leader for.
+//! Tells Kafka's consumers where their partitions begin and end. Only a leader answers.
 //!
 //! Two followers are a majority, so a leader can acknowledge a record before its own disk has it
 //! and its readers see it. An answer therefore waits until the catalog has reached the commit index
@@ -40,6 +40,7 @@ struct PartitionsQuestion {
     /// The topics that are not looked up yet.
     topics: std::vec::IntoIter<TopicQuery>,
     isolation: Isolation,
+    /// Wakes the consumer when one of its partitions changes.
     wake: Weak<Notify>,
     /// The answers for the topics before them.
     found: Vec<Option<TopicBounds>>,
@@ -47,13 +48,14 @@ struct PartitionsQuestion {
 }
 
 impl Driver<'_> {
+    /// Takes a consumer's question. `serve_partitions` answers it later.
     pub(super) fn find_partitions(
         &mut self,
         query: PartitionsQuery,
         reply: PartitionsReply,
     ) -> Result<(), Fatal> {
         // Until its first commit, a new leader does not know all that the one before has
-        // acknowledged.
+        // acknowledged. A read barrier waits for that commit, and then calls `await_commit_index`.
         if self.leads() && self.replica.raft().is_some_and(|raft| !raft.committed_own_term()) {
             return self.read_barrier(BarrierWaiter::Partitions(query, reply));
         }
@@ -61,6 +63,7 @@ impl Driver<'_> {
         Ok(())
     }
 
+    /// Queues a question until the catalog has reached the present commit index.
     pub(super) fn await_commit_index(&mut self, query: PartitionsQuery, reply: PartitionsReply) {
         let commit = self.replica.raft().map_or(0, |raft| raft.commit().0);
         self.catalog.partitions.waiting.push_back(PartitionsQuestion {

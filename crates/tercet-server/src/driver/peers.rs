@@ -1,4 +1,8 @@
 //! What arrives from the peers, and what is forwarded to the leader.
+//!
+//! A follower sends a client's submit to the leader under a new id, and keeps the client's reply
+//! channel until an answer with that id comes. If the link or the leader is lost first, it fails
+//! the submit, and the caller retries.
 
 use std::time::{Duration, Instant};
 
@@ -54,6 +58,7 @@ pub(super) struct ForwardedSubmit {
 }
 
 impl Driver<'_> {
+    /// Hands a peer's message to the replica, or handles a forwarded request or the end of a link.
     pub(super) fn on_arrived(&mut self, arrived: ReceivedMessage) -> Result<(), Fatal> {
         let from = arrived.from.node;
         match arrived.body {
@@ -80,10 +85,12 @@ impl Driver<'_> {
         self.diagnosis_due = None;
     }
 
+    /// Tells the replica what a peer has said of itself in its handshake.
     fn on_call(&mut self, CallingPeer { remote, introduction }: CallingPeer) -> Result<(), Fatal> {
         self.replica.on_call((remote.node, remote.incarnation, &remote.home), &introduction)
     }
 
+    /// Handles a request that a peer has forwarded, or the answer to one of this node.
     fn on_forward(&mut self, from: NodeId, frame: Frame) -> Result<(), Fatal> {
         match frame.kind {
             FrameKind::Forward => {
@@ -114,6 +121,7 @@ impl Driver<'_> {
         Ok(())
     }
 
+    /// Checks a forwarded submit against the limits, reserves its memory, and queues it.
     fn take_forwarded(&mut self, from: NodeId, id: u64, request: Request) -> Result<(), ApiError> {
         let share = self.desk.budget.share_of(&request.client);
         let _taken = self.config.limits.take(&share, &request)?;
@@ -148,12 +156,14 @@ impl Driver<'_> {
         request: &Request,
         deadline: Instant,
     ) -> Result<u64, ApiError> {
+        // Kafka's clients and importers must send such requests to the leader themselves.
         if request.is_local() {
             return Err(self.submit_error(SubmitError::NotLeader));
         }
         let id = self.tag();
         let message =
             forward::encode_submit(id, request, deadline, self.replica.versions().cluster);
+        // A leader with an older program would change only the first partition of a topic.
         let program = self.replica.program_version_of(peer, self.now());
         if program.is_some_and(|version| version < forward::VERSION_WHOLE_TOPICS)
             && let Ok(Some(error)) =
@@ -161,7 +171,7 @@ impl Driver<'_> {
         {
             return Err(error);
         }
-        // Forwarded submits do not pass the lab's gate, so a cut link must be checked here.
+        // The lab drops only messages of the replica, so a link that it has cut is checked here.
         if self.desk.lab.is_cut(peer) || !self.links.send_frame(peer, FrameKind::Forward, &message)
         {
             let why = format!("the leader is node {}, which this node cannot reach", peer.slot());
@@ -192,7 +202,7 @@ impl Driver<'_> {
     fn on_link_lost(&mut self, peer: NodeId) -> Result<(), Fatal> {
         let now = self.now();
         self.replica.link_lost(now, peer)?;
-        // Only a link that the peer had dialled may have ended. This node can still send then.
+        // If the link that ended is one that the peer had dialled, this node can still send.
         if self.peers.get(&peer).is_some_and(PeerLink::is_up) {
             self.replica.link_up(peer);
         }
@@ -241,7 +251,8 @@ impl Driver<'_> {
     }
 
     fn on_link_down(&mut self, peer: NodeId, was_up: bool, why: String) -> Result<(), Fatal> {
-        // The modern core reports the loss of its leader itself.
+        // With the modern profile, Raft itself reports a lost link to the leader. The lab must not
+        // print it twice.
         let is_modern = self.local.profile == Profile::Modern;
         if !(was_up && is_modern && self.leader() == Some(peer)) {
             self.desk.lab.on_link_down(peer, was_up, &why);

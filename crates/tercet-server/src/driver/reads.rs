@@ -2,6 +2,9 @@
 //!
 //! A read is a [`ReadJob`] that goes back and forth: the driver finds where its records are, and a
 //! worker thread reads or decompresses them. [`Driver::go_on_reading`] decides each step.
+//!
+//! A linearizable read first waits at a *barrier*: the leader confirms its commit index, and this
+//! node applies the log up to there.
 
 use std::time::{Duration, Instant};
 
@@ -46,8 +49,8 @@ pub(super) struct ReadJob {
 }
 
 impl ReadJob {
-    /// Runs a batch. Once that has been slow, its other reads return as they are, and each then
-    /// goes to any thread.
+    /// Runs a batch of reads on a worker thread. After `YIELD_TIME`, the remaining ones go back to
+    /// the driver unread. It hands them out one by one, so that other threads can take them.
     pub(super) fn run_all(mut jobs: Vec<Self>) -> Vec<Self> {
         let begun = Instant::now();
         let mut is_slow = false;
@@ -88,6 +91,7 @@ impl ReadJob {
         }
         self.took += begun.elapsed();
         if self.took >= READ_TIME && !self.is_single {
+            // The read ends with the records that it has.
             self.plan.hurry();
         }
     }
@@ -139,6 +143,7 @@ impl BarrierWaiter {
 }
 
 impl Driver<'_> {
+    /// Asks the replica for a barrier, or fails the caller at once if that could never end.
     pub(super) fn read_barrier(&mut self, awaiting: BarrierWaiter) -> Result<(), Fatal> {
         if let Some(error) = self.blocked_by_damage() {
             awaiting.fail(error);
@@ -150,7 +155,8 @@ impl Driver<'_> {
             self.end_barrier(awaiting, Err(error));
             return Ok(());
         }
-        // An incomplete node with a full disk gets no records, so its barrier would never end.
+        // A node with a full disk takes no entries. If its catalog is not complete, as a failed
+        // listing of all streams shows, it stays so, and the caller would wait for ever.
         if awaiting.needs_catalog()
             && self.replica.alarms().disk_full
             && let Err(error) = self.replica.streams("").map(drop)
@@ -204,6 +210,7 @@ impl Driver<'_> {
         Ok(EntriesPage { history, found })
     }
 
+    /// Begins a read of one range. A read of a whole topic fails if that has several partitions.
     pub(super) fn read(&self, range: Range, reply: ReadReply) {
         if range.is_for_topic {
             let check = |catalog: &_| require_one_partition(catalog, &range.source.name);
@@ -214,7 +221,8 @@ impl Driver<'_> {
         self.read_many(vec![range], None, reply);
     }
 
-    /// Begins reads that share `bytes_max`, or a single one.
+    /// Begins reads that share `bytes_max`. Without it, `ranges` has one range, and the answer is
+    /// that range's page or error.
     pub(super) fn read_many(&self, ranges: Vec<Range>, bytes_max: Option<usize>, reply: ReadReply) {
         // A reader that knows the id of a stream would take `NOT_FOUND` for its deletion.
         let is_unknown = |range: &Range| {
@@ -273,6 +281,7 @@ impl Driver<'_> {
         if job.reply.is_closed() {
             return;
         }
+        // If there is no room, `reserve` ends the read, and tells the caller how much to wait for.
         let Some(reply) = job.reply.reserve(memory) else { return };
         let job = ReadJob { reply, ..job };
         let is_small = job.joins_batch && needs == Needs::Disk && memory <= SMALL_READ_BYTES;

@@ -3,6 +3,10 @@
 //! Each is a sentence with its remedy. The causes are a table of the catalog that is nearly full,
 //! compaction that lacks room, a transaction that holds readers back, and a queue that is blocked
 //! or holds retention back.
+//!
+//! The *room* of a table is the memory that it may take. A stream that grows faster than it is
+//! compacted or cleaned is *throttled*: its writers are slowed. It is *outrun* if its records are
+//! even refused. A *backlog* is the part of a topic that unfinished jobs keep from being deleted.
 
 use std::cell::RefCell;
 use std::ops::Bound;
@@ -36,7 +40,9 @@ const QUEUES_TIME: Duration = Duration::from_millis(1);
 /// The times at which refusals were last logged.
 #[derive(Default, Debug)]
 pub(super) struct RoomRefusals {
+    /// For the four tables in `log_full_table`, by the number of their `TableKind`.
     by_table: [Option<Instant>; 4],
+    /// For the refusals of outrun streams.
     by_throttle: Option<Instant>,
     /// The stream that the throttle has refused last.
     outrun: Option<OutrunStream>,
@@ -72,6 +78,7 @@ fn describe(Room { table, used, limit, largest }: &Room) -> String {
             "give each instance of a program the same transactional.id at each start; idle ones go within ten minutes"
         }
     };
+    // A client is named only if it takes more than half of what is used.
     let most = largest.as_ref().filter(|(_, bytes)| 2 * bytes > *used);
     let most =
         most.map_or_else(String::new, |(client, _)| format!(", most of it by the client {client}"));
@@ -118,8 +125,8 @@ fn describe_transactions(open: &[v1::Transaction]) -> Option<String> {
     ))
 }
 
-/// Names a queue that cannot go on. The search begins at `first`, and leaves there the queue at
-/// which it has ended.
+/// Names a queue that cannot go on. The search begins at the queue `first`, and wraps around. It
+/// sets `first` to the queue at which it ends, so that the next search goes on there.
 fn describe_queues(
     catalog: &Catalog,
     log_ms: u64,
@@ -236,6 +243,7 @@ impl Driver<'_> {
         self.replica.inspect(describe).ok()?
     }
 
+    /// Logs the result of a pass of compaction, if one has ended.
     pub(super) fn log_pass(&mut self) {
         let Some(PassReport { stream, took, sizes }) = self.replica.take_pass_report() else {
             return;

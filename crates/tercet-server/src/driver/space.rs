@@ -1,4 +1,7 @@
 //! The use of the disk in a node's status, and the node's answers to `tercet clean`.
+//!
+//! That command erases deleted records from the disks, in two steps. First the leader names an
+//! index. Then each node is asked again and again to get rid of its files up to that index.
 
 use tercet_client::{ApiError, v1};
 use tercet_replica::{Fatal, SubmitError};
@@ -7,6 +10,7 @@ use super::Driver;
 use crate::command::invalid;
 
 impl Driver<'_> {
+    /// Returns the use of the disk, or `None` if the log has only plain values of `default`.
     pub(super) fn space(&self) -> Option<v1::SpaceStatus> {
         if !self.replica.uses_streams() {
             return None;
@@ -49,7 +53,8 @@ impl Driver<'_> {
         }))
     }
 
-    /// Uncommitted copies may hold deleted records, too. So only the leader knows the index.
+    /// Returns the index up to which files must go, or 0 if nothing was ever deleted. It is the end
+    /// of the leader's log, because uncommitted copies of cleaning may hold deleted records, too.
     fn index_to_clean(&self) -> Result<u64, ApiError> {
         match self.replica.raft().filter(|_| self.leads()) {
             None => Err(self.submit_error(SubmitError::NotLeader)),

@@ -1,5 +1,8 @@
 //! Notices that a node waits in vain although it has a leader: for the copy of a corrupt entry, for
 //! a commit, or for the entries that a read needs. Heartbeats pass in all these cases.
+//!
+//! A wait is a *stall* if it stays at one index of the log for `STALL`. Each diagnosis of the node
+//! takes a sample with `note_stalls`. The other methods report what the samples have shown.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -13,6 +16,8 @@ use super::Driver;
 
 /// A wait for a commit or for entries is a stall after this time.
 const STALL: Duration = Duration::from_secs(5);
+/// The most time that one sample adds to a wait, so that a pause of this process is no stall.
+const SAMPLE_TIME_MAX: Duration = Duration::from_secs(1);
 /// The most streams whose lost records a status names.
 const LOST_STREAMS_MAX: usize = 10;
 
@@ -26,6 +31,7 @@ struct Stall {
 }
 
 impl Stall {
+    /// Adds `elapsed` if the wait is still at the same index, and begins anew otherwise.
     fn note(&mut self, index: Option<u64>, elapsed: Duration) {
         if index.is_some() && index == self.index {
             self.waited += elapsed;
@@ -44,18 +50,23 @@ impl Stall {
 pub(super) struct Stalls {
     /// A corrupt entry of which no member has an intact copy.
     pub(super) unrepairable: Option<Index>,
+    /// The wait for the commit index to move.
     commit: Stall,
+    /// The wait of linearizable reads for an entry that this node has not applied yet.
     reads: Stall,
+    /// When the last sample was taken.
     noted_at: Option<Instant>,
 }
 
 impl Driver<'_> {
+    /// Samples the three waits: for an intact copy, for a commit, and for the entries of reads.
     pub(super) fn note_stalls(&mut self, now: Instant) {
         let Some(raft) = self.replica.raft() else {
             self.stalls = Stalls::default();
             return;
         };
-        // The core forgets the answers of its peers at each election.
+        // The core forgets at each election which peers lack a copy. So an entry that was found
+        // unrepairable stays so here, for as long as it is corrupt.
         let known = self.stalls.unrepairable.filter(|index| raft.is_faulty(*index));
         // Once the entry is applied, only the leader knows whether anybody needs its records.
         let is_needed = |index: &Index| {
@@ -65,21 +76,26 @@ impl Driver<'_> {
         self.stalls.unrepairable = known.or_else(|| raft.unrepairable()).filter(is_needed);
         // Full and slow disks have their own diagnoses.
         let has_space = !self.replica.alarms().disk_full;
-        let waits = match raft.role() {
+        let awaits_commit = match raft.role() {
+            // Its disk has entries that are not committed. It can commit them only with an entry of
+            // its own term (§5.4.2).
             RoleKind::Leader => raft.commit() < raft.durable() && raft.last().term == raft.term(),
             RoleKind::Quarantined => false,
             RoleKind::Follower | RoleKind::PreCandidate | RoleKind::Candidate => {
-                self.local.profile == Profile::Modern && !raft.committed_own_term()
+                // A modern leader begins its term with an empty entry, so a commit in this term is
+                // due. In the paper's Raft, none is due until a client appends a record.
+                let expects_commit_in_term = self.local.profile == Profile::Modern;
+                expects_commit_in_term && !raft.committed_own_term()
             }
         };
-        // Neither the time without a leader counts, nor a long pause of this process.
+        // The time without a leader does not count.
         let elapsed = match self.stalls.noted_at.replace(now) {
             Some(before) if raft.live_leader().is_some() => {
-                now.duration_since(before).min(STALL / 5)
+                now.duration_since(before).min(SAMPLE_TIME_MAX)
             }
             Some(_) | None => Duration::ZERO,
         };
-        self.stalls.commit.note((waits && has_space).then_some(raft.commit().0), elapsed);
+        self.stalls.commit.note((awaits_commit && has_space).then_some(raft.commit().0), elapsed);
         let awaited = if has_space { self.replica.awaited_by_reads() } else { None };
         self.stalls.reads.note(awaited, elapsed);
     }

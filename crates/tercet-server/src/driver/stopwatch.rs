@@ -2,6 +2,12 @@
 //!
 //! One is enough, because all submits of a batch share every stage but the queue. The first submit
 //! is measured: it waited longest.
+//!
+//! ```text
+//!   queued ── Queue ──► taken ── Append ──► sent ── Quorum ──► begin_turn ── Apply ──► answered
+//! ```
+//! The small words are the methods that the driver calls, and the others are the stages. A *tag* is
+//! the driver's number for a submit.
 
 use std::collections::VecDeque;
 use std::time::Instant;

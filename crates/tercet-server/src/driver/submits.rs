@@ -1,4 +1,8 @@
 //! The submits that wait for the replica. A turn takes only so many that heartbeats are not late.
+//!
+//! Submits wait here for two reasons: a small batch waits for the running write, so that it grows
+//! (`batch_due`), and all wait while the leader's disk is behind (`is_outrun`). Entries are
+//! *staged* from their append until a write takes them.
 
 use std::time::{Duration, Instant};
 
@@ -45,6 +49,7 @@ impl Driver<'_> {
     /// Returns whether this leader must write what it has before it takes more.
     fn is_outrun(&self) -> bool {
         self.leads()
+            // The replica drains while entries arrive faster than segments are made.
             && (self.replica.is_draining()
                 || self.syncer.is_busy() && self.replica.staged_bytes() >= STAGED_BYTES_MAX)
     }

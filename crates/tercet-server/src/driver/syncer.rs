@@ -32,7 +32,7 @@ pub(crate) struct Syncer {
     thread: Worker<SyncOrder, SyncedWrite>,
     /// When the running write was begun.
     begun: Option<Instant>,
-    /// The time that the last frame took.
+    /// The time that the last write of entries took, with its sync.
     latest: Duration,
 }
 

@@ -46,7 +46,8 @@ struct WireTransfer {
 }
 
 impl Driver<'_> {
-    /// Begins a transfer for a client of this node.
+    /// Begins a transfer for a client of this node, to the slot `to` or else the most up-to-date
+    /// peer. If the request cannot be forwarded, this node's replica carries it out or refuses it.
     pub(super) fn transfer(
         &mut self,
         client: &ClientName,
@@ -75,6 +76,7 @@ impl Driver<'_> {
 
     fn begin_transfer(&mut self, to: Option<u8>, waiter: TransferWaiter) -> Result<(), Fatal> {
         let to = to.map(NodeId::new);
+        // A slot was given, but no node can have it.
         if to == Some(None) {
             self.answer_transfer(
                 waiter,

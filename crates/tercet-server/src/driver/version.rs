@@ -1,4 +1,7 @@
 //! The version of the cluster: the request to raise it, and the end of links to older programs.
+//!
+//! The version decides which kinds of entries the log may have. A program that does not speak it
+//! would not understand them, so the links to it end as soon as the version rises.
 
 use tercet_client::{ApiError, Reason};
 use tercet_raft::NodeSet;
@@ -7,6 +10,8 @@ use tercet_replica::{Fatal, SubmitError, Upgrade, UpgradeError};
 use super::Driver;
 
 impl Driver<'_> {
+    /// Asks the replica to raise the version. The outer error stops the node, and the inner one is
+    /// for the client.
     pub(super) fn upgrade(&mut self) -> Result<Result<Upgrade, ApiError>, Fatal> {
         let now = self.now();
         let upgrade = self.replica.upgrade(now)?;
@@ -28,6 +33,7 @@ impl Driver<'_> {
     }
 }
 
+/// Returns the error that names the members with an `older` program, and the `silent` ones.
 fn blocked(older: NodeSet, silent: NodeSet) -> ApiError {
     let says = |nodes: NodeSet, what: &str| {
         let names: Vec<String> = nodes.iter().map(|node| node.to_string()).collect();

@@ -1,4 +1,8 @@
 //! What the node says of itself: its status and the members.
+//!
+//! `status` copies the state of the replica and the links into one message. Its *problems* are
+//! sentences about what is wrong now, and its *cautions* about what may go wrong. A node without a
+//! cluster has no Raft core yet, so `raft` is `None` there.
 
 use std::time::Duration;
 
@@ -17,10 +21,13 @@ use crate::command::Topology;
 use crate::command::steps::retention_message;
 use crate::security::now_ms;
 
+/// A write to the log that has run for so many seconds is a problem.
+const STALLED_WRITE_SECONDS: u64 = 3;
 /// The time that a peer has for its first answer on a new link.
 const FIRST_ANSWER: Duration = Duration::from_secs(2);
 
 impl Driver<'_> {
+    /// Returns what Kafka's clients are told of the nodes.
     pub(super) fn topology(&self) -> Topology {
         let me = self.local.node;
         let up = self.peers.iter().filter(|(_, link)| link.is_up()).map(|(node, _)| *node);
@@ -89,6 +96,7 @@ impl Driver<'_> {
         addresses.map(|addresses| addresses.first.clone()).unwrap_or_default()
     }
 
+    /// Returns the id that all generations of the cluster share; empty if this node is not in it.
     fn origin_id(&self) -> String {
         if self.replica.fenced().is_some() {
             return String::new();
@@ -96,6 +104,7 @@ impl Driver<'_> {
         self.replica.origin().map_or(String::new(), |id| format!("{id:032x}"))
     }
 
+    /// Returns this node's own peer address.
     fn home(&self) -> String {
         self.config.members.get(&self.config.node).cloned().unwrap_or_default()
     }
@@ -165,7 +174,7 @@ impl Driver<'_> {
         problems.extend(status.strangers.iter().cloned());
         problems.extend(self.desk.guard.trust().expiry.problems(now_ms()));
         let writing = self.desk.metrics.flush_running().as_secs();
-        if writing >= 3 {
+        if writing >= STALLED_WRITE_SECONDS {
             problems.push(format!("the disk is stalled: a write has taken {writing} s so far"));
         }
         if let Some(problem) = self.space_problem(status) {
@@ -201,8 +210,11 @@ impl Driver<'_> {
     fn peer_statuses(&self, status: &ReplicaStatus) -> Vec<v1::PeerStatus> {
         let raft = status.raft.as_ref();
         let is_member = raft.is_none_or(|raft| raft.table.slots.contains_key(&self.local.node));
-        let responsive = self.replica.raft().filter(|raft| raft.heartbeat_override().is_none());
-        let responsive = responsive.map(|raft| (raft.table().voters(), raft.responsive_voters()));
+        // If the lab has changed the heartbeat interval, no peer counts as silent.
+        let with_usual_heartbeat =
+            self.replica.raft().filter(|raft| raft.heartbeat_override().is_none());
+        let responsive =
+            with_usual_heartbeat.map(|raft| (raft.table().voters(), raft.responsive_voters()));
         // A node in the configuration may have been removed.
         let is_peer = |(node, _): &(&NodeId, &PeerLink)| {
             raft.is_none_or(|raft| !is_member || raft.table.slots.contains_key(node))
@@ -336,8 +348,8 @@ pub(super) fn has_found_no_log(status: &ReplicaStatus) -> bool {
     status.raft.is_none() && status.recovery.is_none() && status.awaited.is_empty()
 }
 
-/// Returns whether this node keeps a new log from beginning: it knows that it had one, so it
-/// takes no genesis.
+/// Returns whether this node keeps a new log from beginning: it knows that it had one, so it does
+/// not agree to form a new cluster.
 pub(super) fn refuses_a_new_log(status: &ReplicaStatus) -> bool {
     has_found_no_log(status) && status.identity.state == IdentityState::Quarantined
 }

@@ -1,8 +1,10 @@
 //! The gRPC services `tercet.v1.Setup`, `tercet.v1.Admin` and `tercet.v1.Storage`.
 //!
-//! The stream of entries for a backup goes in rounds. A round begins with a read barrier, and ends
-//! where the log ended then. So a node that is cut off ends the stream, and never passes for one
-//! with a quiet log.
+//! Most of this file is `ReadEntries`, which sends the log to a backup in *rounds*. A round begins
+//! with a read barrier, in which the leader confirms its commit index, and sends all entries up to
+//! there. So a node that is cut off ends the stream, and is never taken for one with a quiet log.
+//!
+//! The *head* is what must be known of trimmed entries. A page has it in place of such entries.
 
 use std::time::{Duration, Instant};
 
@@ -41,6 +43,7 @@ async fn read_entries(mut call: GrpcCall) -> CallResult {
     let request: v1::ReadEntriesRequest = call.request().await?;
     let deadline = call.deadline();
     let node = call.context.node;
+    // The backup only reports that it has stored the whole log, for a metric.
     if request.report_stored {
         node.metrics().note_backup_stored();
         return answers::<v1::ReadEntriesResponse>(stream::empty());
@@ -59,8 +62,10 @@ async fn clean(mut call: GrpcCall) -> CallResult {
     let deadline = call.deadline();
     let node = &call.context.node;
     if request.index == 0 {
-        // A deposed leader could name an index from before the last deletion.
-        node.operate("clean the log".to_owned(), node.view(true, deadline)).await?;
+        // The request asks for the index to clean up to. A deposed leader could name one from
+        // before the last deletion, so a linearizable view must succeed first.
+        let is_linearizable = true;
+        node.operate("clean the log".to_owned(), node.view(is_linearizable, deadline)).await?;
     }
     answer(node.ask(deadline, |reply| DriverCommand::Clean { request, reply }).await??)
 }
@@ -129,10 +134,12 @@ impl LogReader {
             self.end = Some(applied);
         }
         let end = *self.end.get_or_insert(applied);
+        // The applied index goes back only if the node has lost its state during the round.
         if applied < end {
             return Err(lost_state());
         }
-        let bytes = usize::try_from(entries.size().1).unwrap_or(usize::MAX);
+        let (_count, bytes) = entries.size();
+        let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         // The entries are in memory twice: as they are read, and joined.
         let _taken = node.budget.reserve(bytes.saturating_mul(2)).await;
         let JoinedEntries { last, frames } = load(node, entries).await?;

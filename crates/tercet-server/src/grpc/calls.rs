@@ -66,7 +66,7 @@ impl From<ApiError> for CallFailure {
     }
 }
 
-/// Returns the route of a method.
+/// Returns the route of a method. A failure of its handler becomes the status of the call.
 pub(super) fn method<F>(shared: &Context, handle: fn(GrpcCall) -> F) -> MethodRouter
 where
     F: Future<Output = CallResult> + Send + 'static,
@@ -138,6 +138,7 @@ impl GrpcCall {
         mut self,
         weigh: Weigh,
     ) -> BoxStream<Reserved<R>> {
+        // The call may last long, and needs its headers no more.
         self.metadata = HeaderMap::new();
         // Boxed, because the state is moved for each message.
         Box::pin(stream::try_unfold(Box::new(self), move |mut call| async move {
@@ -224,7 +225,7 @@ pub(super) fn answer<A: Message + 'static>(answer: A) -> CallResult {
     answers(stream::iter([Ok(answer)]))
 }
 
-/// Returns the response with a list or a description.
+/// Returns the response with a list or a description, which keeps its memory until it is sent.
 pub(super) fn description<A: Message + 'static>(
     Reserved(message, taken): Reserved<A>,
 ) -> CallResult {
@@ -241,7 +242,7 @@ pub(super) fn answers<A: ResponseMessage + 'static>(
     Ok(response)
 }
 
-/// Returns the response with the pages of a read.
+/// Returns the response with the pages of a read. Each is the result of [`framed`].
 pub(super) fn pages(
     first: Option<Vec<u8>>,
     rest: impl Stream<Item = Result<Bytes, ApiError>> + Send + 'static,

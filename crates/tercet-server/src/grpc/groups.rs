@@ -43,7 +43,8 @@ async fn delete(mut call: GrpcCall) -> CallResult {
 async fn count_partitions(mut call: GrpcCall) -> CallResult {
     let request: v1::CountPartitionsRequest = call.request().await?;
     let topic = name_of("topic", &request.topic)?;
-    let ids = call.context.partition_ids(topic, false, call.deadline()).await?;
+    let linearizable = false;
+    let ids = call.context.partition_ids(topic, linearizable, call.deadline()).await?;
     let partitions = ids.len().try_into().expect("a topic has few partitions");
     answer(v1::CountPartitionsResponse { partitions })
 }

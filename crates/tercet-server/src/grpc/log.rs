@@ -1,4 +1,8 @@
 //! The gRPC service `tercet.v1.Log`: the values of the stream `default`.
+//!
+//! A handler decodes a request, lets `service` carry it out, and encodes the answer. `taken` is the
+//! memory that was reserved for a request. Two methods take many requests on one call:
+//! `SubmitStream` answers each as soon as it is done, and `ReadStream` answers them in order.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -41,11 +45,13 @@ fn weigh(limits: &Limits, submit: &[u8]) -> Result<usize, ApiError> {
     Ok(memory_of_values(submit.len() + excess_bytes, accepted))
 }
 
+/// Checks a request, and returns it in the form that `service` takes.
 fn submit_of(
     context: &Context,
     request: v1::SubmitRequest,
     deadline: Instant,
 ) -> Result<Submission, ApiError> {
+    // The name by which a retry is recognised: a key, or a number in a session.
     let name = request_of(&request.key, request.in_session.as_ref())?;
     let wait_all = known::<v1::Wait>("wait", request.wait)? == v1::Wait::All;
     let append = context.values(request.records, request.expect_next)?;
@@ -66,6 +72,7 @@ pub(super) fn routes(context: &Context) -> Router {
 async fn submit(mut call: GrpcCall) -> CallResult {
     let Reserved(mut request, taken) = call.reserved::<v1::SubmitRequest>(weigh).await?;
     let begun = Instant::now();
+    // A request without a key may have one in the header `Idempotency-Key`.
     take_key(&call.metadata, &mut request.key, request.in_session.is_some())?;
     let submit = submit_of(&call.context, request, call.deadline())?;
     let done = call.context.submit(submit, taken, begun).await?;
@@ -124,10 +131,12 @@ async fn read(mut call: GrpcCall) -> CallResult {
     pages(is_sent.then(|| (format.encode)(first)), rest)
 }
 
-/// Answers many reads in their order. Each begins when it arrives, ahead of its turn.
+/// Answers many reads in their order. Each is tried as soon as it arrives, without waiting for
+/// memory. If it has found none, `finish_read` repeats it when all earlier ones are answered.
 async fn read_stream(call: GrpcCall) -> CallResult {
     let timeout = call.timeout;
     let mut context = call.context.clone();
+    // If the cluster is restored or recovered during the call, the later reads fail.
     context.node = context.node.in_this_generation();
     let RequestsUntilStop { requests, end } = until_stop(&context.node, call.requests(FLAT));
     let context = Arc::new(context);
@@ -136,7 +145,8 @@ async fn read_stream(call: GrpcCall) -> CallResult {
         let request = next.map(|Reserved(request, _)| request);
         async move {
             let request = request?;
-            let page = read_page(&context, request, timeout, true).await;
+            let is_ahead = true;
+            let page = read_page(&context, request, timeout, is_ahead).await;
             Ok(finish_read(context, request, timeout, page))
         }
     };
@@ -154,7 +164,8 @@ async fn finish_read(
     mut page: Result<Page, ApiError>,
 ) -> Result<v1::ReadResponse, Status> {
     if page.as_ref().is_err_and(|error| *error == no_room()) {
-        page = Box::pin(read_page(&context, request, timeout, false)).await;
+        let is_ahead = false;
+        page = Box::pin(read_page(&context, request, timeout, is_ahead)).await;
     }
     page.map(message_of).map_err(status)
 }
@@ -173,6 +184,7 @@ async fn read_page(
     let mode = Mode { is_ahead, ..Mode::new(is_linearizable(request.consistency)?, deadline) };
     let mut cursor = cursor_of(&context.node, &request);
     let page = cursor.read(mode).await?;
+    // A read that began beyond the end of the log is an error, and not an empty page.
     cursor.check_start()?;
     Ok(page)
 }
@@ -190,8 +202,9 @@ async fn tail(mut call: GrpcCall) -> CallResult {
 
 async fn trim(mut call: GrpcCall) -> CallResult {
     let request: v1::TrimRequest = call.request().await?;
-    // An early client sends no field for `Before(0)`, which removes nothing.
+    // An old client sends no field for `Before(0)`, which removes nothing.
     let what = request.what.unwrap_or(v1::Trim::Before(0));
+    // An age that looks as if it had another unit would delete the wrong records.
     if let v1::Trim::OlderThanMs(ms) = what
         && let Some(why) = tercet_text::suspect_age_millis(ms)
     {

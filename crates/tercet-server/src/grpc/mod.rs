@@ -72,6 +72,7 @@ fn duration_of(text: &str) -> Option<Duration> {
 /// long.
 pub(crate) fn explain_refusal(response: axum::response::Response) -> axum::response::Response {
     let headers = response.headers();
+    // 11 is `OUT_OF_RANGE`. The library's own refusal has no details, unlike those of Tercet.
     if headers.get("grpc-status").is_none_or(|code| code != "11") {
         return response;
     }

@@ -41,7 +41,7 @@ pub(super) struct RequestsUntilStop<R, A> {
     pub(super) end: BoxStream<A>,
 }
 
-/// Returns the name that the client gave its request, if it gave one.
+/// Returns the name by which a retry of the request is recognised: a key, or a number in a session.
 pub(crate) fn request_of(
     given_key: &str,
     in_session: Option<&v1::SessionRequest>,
@@ -61,7 +61,7 @@ pub(crate) fn request_of(
     }))
 }
 
-/// Gives a request without a name the key in its metadata.
+/// Sets `key` from the header `Idempotency-Key`, unless the request has a key or is in a session.
 pub(crate) fn take_key(
     metadata: &HeaderMap,
     key: &mut String,
@@ -91,6 +91,7 @@ where
     A: Message + 'static,
     F: Future<Output = A> + Send + 'static,
 {
+    // A header of the call cannot speak for each of its many requests.
     for name in ["Idempotency-Key", "Expect-Next"] {
         headers::absent(&call.metadata, name)?;
     }
@@ -116,6 +117,7 @@ pub(super) fn until_stop<R: Send + 'static, A: Send + 'static>(
     node: &NodeHandle,
     requests: BoxStream<R>,
 ) -> RequestsUntilStop<R, A> {
+    // A stop ends `requests`, and sends its error through this channel to `end`.
     let (tell, told) = oneshot::channel();
     let stop = node.until(|_| Ok(())).map(|error| tell.send(error));
     let end = stream::once(told).filter_map(async |error| Some(Err(status(error.ok()?))));

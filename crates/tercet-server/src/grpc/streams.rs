@@ -83,6 +83,7 @@ async fn append_one(
 async fn read_records(mut call: GrpcCall) -> CallResult {
     let request: v1::ReadRecordsRequest = call.request().await?;
     let target = Target::parse(&request.stream)?;
+    // With an id, a topic's name means the one partition that has it, unless `whole_topic` is set.
     let partition_id = if request.whole_topic { None } else { request.stream_id };
     let is_for_topic = target.is_topic(partition_id);
     let source = ReadSource { name: target.name, id: request.stream_id };

@@ -17,8 +17,10 @@ pub(super) fn routes(context: &Context) -> Router {
 async fn list(mut call: GrpcCall) -> CallResult {
     let _: v1::ListTransactionsRequest = call.request().await?;
     let node = &call.context.node;
+    // `reserved` runs this with a claim on the memory budget, which grows by the size of the list.
     let list = |claim: MemoryClaim, deadline| async move {
-        let open = node.scan_with_time(true, deadline, move |catalog, log_ms| {
+        let linearizable = true;
+        let open = node.scan_with_time(linearizable, deadline, move |catalog, log_ms| {
             claim.add(transactions_memory(catalog))?;
             Ok::<_, ApiError>(open_transactions(catalog, log_ms))
         });

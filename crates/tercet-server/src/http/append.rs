@@ -365,7 +365,8 @@ fn object_in<'de, T: Deserialize<'de>>(body: &'de [u8]) -> Result<T, ApiError> {
 /// Returns the operations in the body of a client's request.
 fn operations_in(body: &[u8], client: &ClientName) -> Result<Vec<Operation>, ApiError> {
     let AppendRequest { appends, positions, trims, acks, exact_units } = object_in(body)?;
-    // An empty name is more likely a variable that is not set than a wish for `default`.
+    // An empty name is more likely a variable that is not set than a wish for `default`, so
+    // `name_of` refuses it.
     let names = appends
         .iter()
         .map(|append| &append.stream)

@@ -24,7 +24,7 @@ pub(crate) const CONTENT_TYPE: &str = "text/event-stream";
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// A comment, which shows that the connection is alive.
 pub(crate) const COMMENT: &str = ":\n\n";
-/// How long the status of a new stream waits for a read barrier.
+/// How long a new stream waits for its first read, before it answers with the status 200 anyway.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Begins a stream at a cursor. A browser gives up on any status but 200, so only an error that a
@@ -98,6 +98,7 @@ struct RecordFollower {
     resumed: Option<StreamHistory>,
     /// The id to send before any record, because a reconnection without one could skip some.
     first_id: Option<EventId>,
+    /// Whether the first record was found, and the cursor follows the stream.
     is_open: bool,
 }
 
@@ -131,6 +132,8 @@ impl RecordFollower {
         self.check_generation()?;
         let sends_history = StreamHistory::is_sent_by(&self.context.node);
         let history = if sends_history { StreamHistory::of(&bounds) } else { None };
+        // A browser that reconnects before its first event sends the same URL again. It needs an id
+        // at once if that URL would then mean another place, or lacks the history to check.
         let needs_id = match start {
             Start::Last(_) | Start::Since(_) => true,
             Start::Seq(seq) => seq > 1 && history.is_some() && self.resumed.is_none(),
@@ -165,6 +168,7 @@ impl RecordFollower {
     }
 }
 
+/// Returns how a page becomes events. Readers whose formats have one name share the encoding.
 fn format_of(fields: Fields, has_history: bool) -> PageFormat {
     match (fields, has_history) {
         (Fields::Values, true) => PageFormat {

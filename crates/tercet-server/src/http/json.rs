@@ -237,6 +237,7 @@ pub(crate) fn page_to_json(page: &Page, fields: Fields, end_seq: u64) -> String 
             stream_id: page.stream_id,
             first_seq: page.ends.first_seq(),
             end_seq,
+            // A stream without such holes has 0 or 1 here, and 0 in the next two.
             aborted_seq: Some(page.aborted_seq).filter(|seq| *seq > 1),
             compacted_seq: Some(page.compacted_seq).filter(|seq| *seq > 0),
             purged_seq: Some(page.purged_seq).filter(|seq| *seq > 0),

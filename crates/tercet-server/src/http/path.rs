@@ -58,6 +58,7 @@ impl<S: Sync> FromRequestParts<S> for Named {
     type Rejection = Problem;
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Problem> {
+        // The name follows the third slash, as in `/v1/topics/{topic}`.
         let part = percent_decode_str(request.uri.path().split('/').nth(3).unwrap_or(""));
         let why = "the name in the path is not UTF-8: escape its bytes as %XX";
         Ok(Self(part.decode_utf8().map_err(|_| invalid(why))?.into_owned()))

@@ -1,4 +1,7 @@
 //! The metrics of queues. They are collected for each scrape, as those of streams are.
+//!
+//! A *scrape* is one request for `/metrics`, and a *series* is one line of its answer, such as
+//! `tercet_queue_jobs{queue="mail",state="held"} 3`. The queues are read a page at a time.
 
 use std::ops::Bound;
 use std::time::Instant;
@@ -13,6 +16,8 @@ use crate::service::queues::describe::QueuePage;
 
 /// The memory of a queue with its series, apart from its name.
 const QUEUE_MEMORY: usize = 2048;
+/// How many times the memory of a queue's name is counted, because each series repeats the name.
+const NAME_COPIES: usize = 8;
 
 /// The first queues by name, and the number of all.
 #[derive(Debug, Default)]
@@ -23,6 +28,7 @@ pub(super) struct QueueMetrics {
 
 impl QueueMetrics {
     /// Reads pages until the deadline. The queues that are left then have no series in this scrape.
+    /// `claim` is the scrape's part of the memory budget, and grows by what is kept.
     pub(super) async fn read(
         node: &NodeHandle,
         claim: &MemoryClaim,
@@ -30,9 +36,11 @@ impl QueueMetrics {
     ) -> Result<Self, ApiError> {
         let mut queues: Vec<QueueInfo> = Vec::new();
         loop {
+            // Scrapes take turns, so that a write waits for one page, however many there are.
             let turn = node.scrapes.lock().await;
             let before = claim.bytes();
-            let view = node.view(false, deadline).await?;
+            let is_linearizable = false;
+            let view = node.view(is_linearizable, deadline).await?;
             let from = queues.last().map_or(Bound::Unbounded, |last| Bound::Excluded(&*last.name));
             let page = QueuePage::of(
                 view.catalog.queues_from(from),
@@ -42,10 +50,12 @@ impl QueueMetrics {
             )?;
             let count = view.catalog.queue_count();
             drop((turn, view));
-            let page = page.measure(node, false).await;
-            let memory =
-                page.queues.iter().map(|queue| QUEUE_MEMORY + 8 * text_memory(&queue.name));
-            claim.set(before + memory.sum::<usize>())?;
+            // Adds what the catalog lacks: the number of new jobs, and the age of the oldest.
+            let with_partitions = false;
+            let page = page.measure(node, with_partitions).await;
+            let memory_of =
+                |queue: &QueueInfo| QUEUE_MEMORY + NAME_COPIES * text_memory(&queue.name);
+            claim.set(before + page.queues.iter().map(memory_of).sum::<usize>())?;
             queues.extend(page.queues);
             if !page.more || queues.len() == SERIES_MAX || deadline <= Instant::now() {
                 return Ok(Self { queues, count });

@@ -131,6 +131,7 @@ pub(crate) async fn submit(
         submission_of(&headers, operations, params.wait, context.deadline(params.timeout))
     };
     let expect_next = headers::number(&headers, "Expect-Next")?;
+    // Without a stream in the path, the records are plain values of `default`.
     let Some(StreamInPath { target, params: own }) = named else {
         let submission = submit(context.values(values, expect_next)?.into())?;
         let done = context.submit(submission, taken, begun).await?;
@@ -152,6 +153,7 @@ pub(crate) async fn submit(
 /// Returns the answer to an append of `count` records to a named stream. It names the stream only
 /// if the records have gone to a further partition of it.
 fn response_of_append(done: &Submitted, name: Name, count: u64) -> v1::SubmitResponse {
+    // The request had one operation.
     let placed = Placed::from_results(&done.results, 1).expect("they were counted")[0];
     let first_seq = placed.number;
     let last_seq = first_seq + count - 1;
@@ -260,6 +262,7 @@ pub(crate) async fn read(
         let why = format!("the header Accept rules out all of {}", offers.join(", "));
         return Err(Problem::with_status(invalid(why), StatusCode::NOT_ACCEPTABLE));
     };
+    // The header `Tercet-Generation` has set this, if the request has it.
     let pinned = context.node.generation;
     if params.generation.zip(pinned).is_some_and(|(param, header)| param != header) {
         let why = "the parameter generation and the header Tercet-Generation differ";
@@ -354,7 +357,8 @@ async fn page(
     let mode = Mode::new(!is_local, context.deadline(params.timeout));
     let limit = params.limit.unwrap_or(LIMIT_DEFAULT);
     let mut cursor = cursor.with_pages(limit, READ_BYTES);
-    // A client that sends `wait` follows the stream, and takes no page for the end.
+    // A client without `wait` may take a short page for the end. So its linearizable read waits
+    // for the open transactions that hide acknowledged records, and learns where those end.
     let mut acknowledged_seq = None;
     if !is_local && params.wait.is_none() && limit > 0 {
         acknowledged_seq = Some(cursor.open_whole(mode).await?);
@@ -369,7 +373,8 @@ async fn page(
         }
     }
     let encode = |page: Page| {
-        // A client that reads up to this end must get to the page that waits for the transaction.
+        // A client reads on until this end. So it must include the acknowledged records behind an
+        // open transaction, for which a later page then waits.
         let end_seq = page.end_seq().max(acknowledged_seq.unwrap_or_default());
         let body = match fields {
             Some(fields) => json::page_to_json(&page, fields, end_seq).into_bytes(),

@@ -1,6 +1,10 @@
 //! The metrics of single streams and consumers. They are collected for each scrape, a page of the
 //! catalog at a time, so that others are served in between. A scrape does not queue behind the
 //! lists of clients.
+//!
+//! A *scrape* is one request for `/metrics`, and a *series* is one line of its answer. A consumer's
+//! *lag* is the number of records that it has not read, and its *age* that of the oldest of them.
+//! The `claim` is the scrape's part of the memory budget, and is set anew after each step.
 
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
@@ -27,6 +31,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The memory of a stream or a consumer with its series, apart from the names.
 const SERIES_MEMORY: usize = 512;
+/// How many times a stream's name is counted, because each of its series repeats the name.
+const NAME_COPIES: usize = 8;
 /// The memory of a lag until its age is known. It shares the names with the catalog.
 const UNREAD_MEMORY: usize = 256;
 
@@ -38,9 +44,11 @@ pub(crate) struct StreamMetrics {
     lags: Vec<ConsumerSeries>,
     /// The greatest ages of lags in seconds, the greatest first.
     ages: Vec<ConsumerSeries>,
+    /// This and the next two are totals over all streams, also those without series.
     count: u64,
     bytes: u64,
     consumers: u64,
+    /// How full each table of the catalog is.
     rooms: Vec<Room>,
     queues: QueueMetrics,
     /// The open transactions, the oldest first.
@@ -103,7 +111,9 @@ impl StreamMetrics {
         let mut lagging = LaggingConsumers::default();
         metrics.read_streams(node, &claim, deadline, &mut lagging).await?;
 
-        let view = node.view(false, deadline).await?;
+        let is_linearizable = false;
+        let view = node.view(is_linearizable, deadline).await?;
+        // A group also lags in the partitions for which it has committed no offset yet.
         for Uncommitted { group, stream, seq } in node.uncommitted(&view.catalog, &claim).await? {
             metrics.lags.push(ConsumerSeries {
                 value: stream.records_from(seq),
@@ -148,8 +158,10 @@ impl StreamMetrics {
                 listing: Listing::default(),
                 claim: claim.clone(),
             };
+            // Scrapes take turns, so that a write waits for one page, however many there are.
             let turn = node.scrapes.lock().await;
-            let page = node.view(false, deadline).await?.describe(&query)?;
+            let is_linearizable = false;
+            let page = node.view(is_linearizable, deadline).await?.describe(&query)?;
             drop(turn);
             let Some(last) = page.last() else { break };
             after = last.name.to_string();
@@ -168,7 +180,7 @@ impl StreamMetrics {
 
     /// Returns the memory of the streams, of which each has four series, and of the consumers.
     fn memory(&self) -> usize {
-        let streams = self.streams.iter().map(|stream| 8 * stream.name.len());
+        let streams = self.streams.iter().map(|stream| NAME_COPIES * stream.name.len());
         let lags = self
             .lags
             .iter()

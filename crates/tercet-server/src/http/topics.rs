@@ -124,7 +124,8 @@ pub(crate) async fn count_partitions(
 ) -> Result<Json<PartitionCount>, Problem> {
     let name = name_of("topic", &name)?;
     let deadline = context.deadline(None);
-    let stream_ids = context.partition_ids(name, true, deadline).await?;
+    let linearizable = true;
+    let stream_ids = context.partition_ids(name, linearizable, deadline).await?;
     Ok(Json(PartitionCount { partitions: stream_ids.len(), stream_ids }))
 }
 
@@ -155,6 +156,7 @@ pub(crate) async fn ensure_partitions(
     let name = name_of("topic", &name)?;
     let deadline = context.deadline(params.timeout);
     context.create_for_append(name.clone(), deadline).await?;
-    let stream_ids = context.partition_ids(name, true, deadline).await?;
+    let linearizable = true;
+    let stream_ids = context.partition_ids(name, linearizable, deadline).await?;
     Ok(Json(PartitionCount { partitions: stream_ids.len(), stream_ids }))
 }

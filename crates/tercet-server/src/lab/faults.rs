@@ -1,5 +1,8 @@
 //! Fault injection in a running node, for the lab: messages are held or lost, clocks are frozen,
 //! the disk is slow. It exists only on nodes that were started with `--lab`.
+//!
+//! The *gate* stands between the replica and the links. By its rules, it passes, delays, holds or
+//! drops each message. This file also keeps the node's latest events, which the lab asks for.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -24,6 +27,7 @@ pub(crate) struct Faults {
     /// Messages that the gate delays, by the time at which they are due and a number that keeps
     /// their order.
     later: BTreeMap<(Instant, u64), (NodeId, PeerMessage)>,
+    /// How many messages were delayed so far.
     later_count: u64,
     /// How much longer every sync takes.
     pub(crate) sync_delay: Duration,
@@ -175,6 +179,7 @@ impl Faults {
     }
 }
 
+/// Converts an entry of the log for the lab's view of the node.
 pub(crate) fn logged(entry: LoggedEntry) -> v1::LoggedEntry {
     let LoggedEntry { index, term, content } = entry;
     let mut logged = v1::LoggedEntry { index, term, ..v1::LoggedEntry::default() };

@@ -1,4 +1,7 @@
 //! The points at which the driver lets the lab observe a node or interfere with it.
+//!
+//! The lab has two optional parts. `faults` holds, delays or drops messages in its *gate*, and
+//! keeps events for scripts. `classic` prints what happens in the wording of a Raft lab class.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -151,6 +154,7 @@ impl Hooks {
     /// Prints newly applied records. Those that `values.log` had before the start are left out.
     pub(crate) fn on_applied(&mut self, replica: &Replica<FileDisk>) {
         let Some(classic) = &mut self.classic else { return };
+        // Until `values.log` is compared with the log, it is unknown which records it had.
         if replica.compares_values() {
             return;
         }

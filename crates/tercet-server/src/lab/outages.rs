@@ -1,5 +1,6 @@
-//! The classic sentences about links that fail and come back. A node dials again and again, on two
-//! links, so each reason is reported once per outage.
+//! The lines that a node prints for a Raft lab class when links fail and come back. An *outage*
+//! lasts until all links to the peer are up. A node dials again and again, on two links, so each
+//! reason is reported once per outage.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,10 @@
-//! Adds the values to the classic sentences about appended and removed entries. The core's events
-//! have only indexes. An entry is gone when its removal is reported, so the latest ones are kept.
+//! Adds the values to the lines that a node prints for a Raft lab class, the *classic* output:
+//!
+//! ```text
+//!   node1 appended entry at index 3   becomes   node1 appended entry at index 3 (value x)
+//! ```
+//! The events of the core have only indexes. An entry is gone from the log when its removal is
+//! reported, so the values of the latest entries are kept here.
 
 use std::collections::BTreeMap;
 
@@ -34,8 +39,8 @@ impl LatestValues {
         }
     }
 
-    /// Returns the sentence of an event with its values. `read` returns at most [`ENTRIES_MAX`]
-    /// entries of the log, from an index on and up to a count.
+    /// Adds the values to the sentence of an append or a removal, before its reason if it has one.
+    /// `read(from, count)` returns entries of the log, and is asked for at most [`ENTRIES_MAX`].
     pub(super) fn name(
         &mut self,
         event: &Event,
@@ -72,6 +77,7 @@ impl LatestValues {
         if let Some(surplus) = values.get_mut(VALUES_MAX) {
             *surplus = "…";
         }
+        // The first entries are too old to be kept, so the list begins with a gap.
         if !values.is_empty() && !self.0.contains_key(&first) {
             values.insert(0, "…");
         }

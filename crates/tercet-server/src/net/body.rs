@@ -81,12 +81,14 @@ pub(crate) async fn whole_body(
 
 /// Returns about the most memory that a body of any format takes when it is decoded.
 fn decoded_max(body: &[u8]) -> usize {
-    // Each operation, record and header has one of these bytes. A long body is not searched.
+    // Each operation, record and header has a `{` or a line feed. A long body is not searched, but
+    // taken to consist of the shortest part there is, a header without a name.
     let parts = if body.len() <= SMALL_BYTES / 8 {
         1 + memchr::memchr2_iter(b'{', b'\n', body).count()
     } else {
         body.len() / r#"{"name":""},"#.len()
     };
+    // A request has at most `ITEMS_MAX` each of appends, positions and trims.
     memory_of_operations(2 * body.len(), parts.min(3 * ITEMS_MAX), parts)
 }
 

@@ -2,6 +2,10 @@
 //! a connection is closed if its client stalls.
 //!
 //! The bodies of all requests and answers pass through here, whatever the protocol.
+//!
+//! A *place* is one of the `limits.connections`. Where clients must prove a name, a connection is a
+//! *stranger* until one has: strangers share a small budget, and must give their places to newer
+//! connections. The first client that proves its name becomes the *owner*, whose share then counts.
 
 use std::io;
 use std::pin::Pin;
@@ -55,6 +59,7 @@ pub(crate) struct ClientConnection {
     owner: OnceLock<ConnectionOwner>,
     /// The place of the connection; `None` beyond the limit.
     place: Mutex<Option<OwnedSemaphorePermit>>,
+    /// Lets one request of an HTTP/2 connection wait for memory at a time.
     wait_slot: WaitSlot,
     /// How many bodies wait for the client to send or to receive data.
     awaited: AtomicUsize,
@@ -325,7 +330,8 @@ impl ResponseBody {
         if data.is_empty() {
             return CountedBytes { data, counted: None };
         }
-        // A stranger must not pile up refusals that it does not read.
+        // A stranger must not pile up refusals that it does not read. If the strangers' memory is
+        // used up, it gets only a short answer, and only while no earlier one waits.
         let connection = &self.connection;
         let is_much =
             data.len() > SHORT_ANSWER_BYTES || connection.awaited.load(Ordering::Relaxed) > 0;

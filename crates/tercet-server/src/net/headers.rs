@@ -50,7 +50,7 @@ pub(crate) fn number(headers: &HeaderMap, name: &str) -> Result<Option<u64>, Api
     parsed(headers, name, "a number", |text| text.parse().ok())
 }
 
-/// Refuses a header that only `POST /v1/records` obeys. Its sender would count on it.
+/// Refuses a request with a header that its route does not obey. Its sender would count on it.
 pub(crate) fn absent(headers: &HeaderMap, name: &str) -> Result<(), ApiError> {
     let why = || invalid(format!("this request cannot obey the header {name}: leave it out"));
     if headers.contains_key(name) { Err(why()) } else { Ok(()) }
@@ -97,7 +97,7 @@ impl ContentType {
 }
 
 /// Returns the offered type that `Accept` ranks highest; of equal ones, that which it names first.
-/// If it names none of them, that is the first offer. Returns `None` if it rules that one out, too.
+/// If it allows none of them, the result is the first offer, unless it rules that out with `q=0`.
 ///
 /// # Errors
 /// `INVALID` if the header has no media type.

@@ -1,4 +1,4 @@
-//! Errors as HTTP answers.
+//! Errors as HTTP answers: the reason decides the status, and the body is the JSON of RFC 9457.
 
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};

@@ -1,5 +1,16 @@
 //! What happens on all nodes of a cluster as one stream of lines, for pages and programs.
 //! docs/internals/trace-format.md describes the lines.
+//!
+//! A *report* is one item of a node's history, such as an event, a message or its state. Each node
+//! offers its own reports over gRPC. The watcher runs one follower for each node, and merges them:
+//!
+//! ```text
+//!   n1: reports ─► ReportFollower ─┐
+//!   n2: reports ─► ReportFollower ─┼─► watch_cluster ─► lines of JSON
+//!   n3: (down)     ReportFollower ─┘
+//! ```
+//! A follower adds three kinds of lines: `clock` when it has connected, `gap` when it has read too
+//! slowly and missed reports, and `away` when its node does not answer.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -42,8 +53,8 @@ const FOR_CLIENT: &str = "tercet-for-bin";
 /// The reports of one node.
 pub type Reports = BoxStream<'static, Result<v1::WatchResponse, Status>>;
 
-/// Returns the reports of this node. They end with an error when it stops, or when the handle's
-/// client may not have them any more.
+/// Returns the reports of this node, from `back_ms` ago on. They end with an error when it stops,
+/// when the client's name is revoked, or when this node cannot know whether it is.
 pub(crate) fn reports(node: &NodeHandle, wanted: &v1::WatchRequest) -> Reports {
     let back = wanted.back_ms.map_or(KEPT_FOR, Duration::from_millis);
     let ended = node.until(NodeHandle::check_revocations);
@@ -74,9 +85,11 @@ struct OwnReportReader {
     node: NodeHandle,
     /// The kinds of reports that are wanted; empty for all.
     kinds: Vec<String>,
+    /// Where the next read of the history begins.
     place: HistoryPlace,
     /// The number of the last event or message that was read.
     last: Option<u64>,
+    /// Whether no message was returned yet.
     is_first: bool,
 }
 
@@ -148,8 +161,8 @@ pub(crate) fn client_behind(headers: &MetadataMap) -> Result<Option<ClientName>,
     name.map(Some).ok_or_else(|| ApiError::new(Reason::Invalid, format!("{FOR_CLIENT} is no name")))
 }
 
-/// Returns how many events and messages are missing between these and the `last` one before them,
-/// if there was one.
+/// Returns how many events and messages are missing before these reports. They are numbered without
+/// gaps: after `last` = 7, reports from 10 on have missed 2. Sets `last` to their last number.
 pub(crate) fn missed(reports: &[Report], last: &mut Option<u64>) -> u64 {
     let mut numbers = reports.iter().filter_map(Report::seq);
     let Some(first) = numbers.next() else { return 0 };
@@ -254,10 +267,13 @@ pub fn root_cause(status: &Status) -> String {
     reason
 }
 
-/// Returns what happens on these nodes, as lines. The first line is `about`. They end only if a
-/// node says that the client's name is revoked: the node that is asked may be the last to know.
-/// `connect` returns the reports of a node. It is called again when they have ended. `members` is
-/// called again and again, and each new node that it returns is watched, too.
+/// Returns what happens on these nodes, as lines. The first line is `about`.
+///
+/// - `connect` returns the reports of a node. It is called again when they have ended.
+/// - `members` is called again and again, and each new node that it returns is watched, too.
+///
+/// The lines end only if a node says that the client's name is revoked. Any node may say so,
+/// because the one that the client has asked may be the last to know.
 pub fn watch_cluster<C, F, M, G>(
     about: &serde_json::Value,
     mut nodes: Vec<u8>,
@@ -297,6 +313,7 @@ where
             };
             nodes = tokio::select! {
                 nodes = look_again => nodes,
+                // A follower ends only for a revocation, and returns the last line.
                 Some(Ok(refusal)) = followers.join_next() => break refusal,
             };
         };
@@ -329,6 +346,7 @@ where
     /// Follows the node until it says that the client's name is revoked, and returns the line for
     /// that. If the node does not answer, says so once, and tries again and again.
     async fn follow(mut self) -> String {
+        // The reason in the last `away` line, so that the same one is not sent again.
         let mut told = String::new();
         loop {
             let mut heard = Instant::now();
@@ -356,8 +374,8 @@ where
         }
     }
 
-    /// Passes on the reports that were `asked` for at this time. Returns the reason for which they
-    /// ended.
+    /// Passes on the reports that were requested at the time `asked`, and keeps in `heard` when the
+    /// last ones came. Returns the reason for which they ended.
     async fn pass_on(&self, mut reports: Reports, asked: Micros, heard: &mut Instant) -> String {
         let mut is_first = true;
         while let Some(next) = reports.next().await {

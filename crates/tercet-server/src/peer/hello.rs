@@ -2,6 +2,14 @@
 //! protocol versions.
 //!
 //! A link that does not fit is refused, with a reason that both sides can show to a person.
+//!
+//! ```text
+//!   the dialler                       the node that is called
+//!   Local::hello  ───── Hello ──────► Local::answer
+//!   Local::accept ◄─── HelloReply ───
+//! ```
+//! A node's *slot* is its number, its *incarnation* names its data directory, and its *home* is its
+//! peer address. The *origin* is the id that a cluster keeps through all its recoveries.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -74,7 +82,8 @@ pub(crate) struct Hello {
     /// The members by the dialler's log, in the form of `members`.
     #[prost(string, repeated, tag = "12")]
     logged_members: Vec<String>,
-    /// The slots that the dialler claims as their leader. Bit `n` stands for slot `n`.
+    /// The slots that have had a disk in the dialler's cluster, if it leads that and hears a
+    /// majority. Bit `n` stands for slot `n`.
     #[prost(uint64, tag = "13")]
     claimed: u64,
     /// Whether the dialler's configuration has the cluster's id, so that it never forms a cluster.
@@ -163,6 +172,7 @@ pub(crate) struct Local {
     /// The peer addresses in this node's configuration.
     pub(crate) members: BTreeMap<NodeId, String>,
     pub(crate) incarnation: Incarnation,
+    /// What this node's log says of its cluster. The driver keeps it up to date.
     pub(crate) introduction: RefCell<Introduction>,
     /// Whether the configuration has the cluster's id.
     pub(crate) has_cluster_id: bool,

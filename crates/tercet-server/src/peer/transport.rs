@@ -123,10 +123,11 @@ pub(crate) struct Tls {
 
 impl Tls {
     fn new(own: &Pki, fingerprint: Option<String>) -> Result<Self, String> {
+        let requires_certificate = true;
         let mut accepting = ServerConfig::builder_with_provider(tls_provider())
             .with_protocol_versions(&[&TLS13])
             .expect("the provider knows TLS 1.3")
-            .with_client_cert_verifier(verifier(own, true)?)
+            .with_client_cert_verifier(verifier(own, requires_certificate)?)
             .with_single_cert(own.chain.clone(), own.key.clone_key())
             .map_err(|error| error.to_string())?;
         // After the handshake, nothing may arrive at the side that dialled.
@@ -158,7 +159,8 @@ impl Tls {
         format!("it is not known as a node of this cluster, because {why}")
     }
 
-    /// Returns the node that a verified chain of certificates is for.
+    /// Returns the node that a verified chain of certificates is for. A user's own PKI names it in
+    /// the subject. With a secret, the certificate is valid for a host name that has the slot.
     fn node_of(&self, chain: Option<&[CertificateDer<'_>]>) -> Option<NodeId> {
         let Some(fingerprint) = &self.fingerprint else {
             return CertificateSubject::of(chain?).ok()?.node();

@@ -1,5 +1,9 @@
 //! The encoding of messages between replicas: a protobuf message, followed by the entries as they
 //! are on disk. Unknown fields are skipped, so that newer versions of the program can add some.
+//!
+//! There are two families: `WireRaft` for Raft, and `WireForm` for nodes that form a cluster. Each
+//! is one flat struct, whose `kind` says which message it is and so which fields are used. "For 3"
+//! names that kind. `…_to_wire` gives each message its number, and `…_of` decodes it.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -83,6 +87,7 @@ struct WireRaft {
     /// 0 granted, 1 old term, 2 old log, 3 already voted, 4 leader alive, 5 rival.
     #[prost(uint32, tag = "11")]
     denied: u32,
+    /// With `denied` 3: the node that has the vote. With 4: the leader that is alive.
     #[prost(uint32, tag = "12")]
     other: u32,
     #[prost(message, optional, tag = "13")]
@@ -161,7 +166,7 @@ struct WireForm {
     /// 1 lives, 2 waits, 3 ahead, 4 agrees.
     #[prost(uint32, tag = "8")]
     consent: u32,
-    /// For 3: by how many entries the sender's log is ahead.
+    /// With `consent` 3: by how many entries the sender's log is ahead.
     #[prost(uint64, tag = "9")]
     ahead: u64,
     /// For 3: how many members vote.

@@ -2,6 +2,9 @@
 //!
 //! A request that is neither a route of HTTP nor in [`GRPC_CALLS`] gets no handler, in no cluster.
 //! So the right of a new one cannot be forgotten.
+//!
+//! A request comes with a *proof*: a token, a certificate, or none. That yields its *principal*,
+//! the client with its name and rights. An answer that streams ends when the proof becomes invalid.
 
 use std::fmt;
 use std::pin::Pin;
@@ -35,7 +38,7 @@ use crate::service::rights::{allow, audit_refusal};
 pub(super) enum Requirement {
     /// Nothing: it reveals only whether the node is well.
     Nothing,
-    /// A name. The handler asks for the right, because the path does not say what is called.
+    /// A valid token or certificate. If the body decides which right is needed, the handler checks.
     Name,
     /// A right that is not limited to prefixes.
     Right(Right),

@@ -1,5 +1,16 @@
 //! The routes of HTTP. Each is one row: its method and path, its handler, the right that it needs,
 //! and its errors. The router, the check of rights and `openapi.json` are all made from these rows.
+//!
+//! | right | the client needs |
+//! | --- | --- |
+//! | `NOTHING` | no token or certificate |
+//! | `NAME` | a valid token or certificate. If it needs a right, too, the handler checks that. |
+//! | `READ`, `MONITOR`, `OPERATE` | that right for the whole cluster |
+//! | `…_STREAM` | that right for the stream in the path, or else for `default` |
+//! | `…_ANY`, `READ_OR_APPEND` | that right for some stream. The handler checks which. |
+//!
+//! The errors serve only `openapi.json`. `list`, `reading`, `change` and `operation` stand for the
+//! errors that such routes share, and `only` for none. `or_invalid` adds a status for `INVALID`.
 
 use axum::Router;
 use axum::routing::{MethodFilter, MethodRouter, on};
@@ -56,7 +67,7 @@ macro_rules! routes {
 }
 
 /// The routes that operators need when something is wrong. They also serve the connections beyond
-/// the limit.
+/// `limits.connections`.
 pub(super) const FOR_OPERATORS: &[HttpRoute] = routes! {
     GET "/livez" => cluster::live, NOTHING, only([]);
     GET "/leaderz" => cluster::leader, NOTHING, only([]);

@@ -6,6 +6,10 @@
 //!                                          └─► kafka
 //! ```
 //! This is the only module that knows all protocols.
+//!
+//! `places` limits the connections: one without a *place* gets only the routes for operators.
+//! `origin` refuses foreign web pages, `access` checks rights, and `pin` refuses a request that
+//! names another cluster.
 
 mod access;
 mod cork;
@@ -99,6 +103,7 @@ pub(crate) async fn serve(
 ) -> Result<(), std::io::Error> {
     let RoutesByPlace { for_all, for_operators } = PortRoutes::by_place(&context, origins)?;
     let mut places = Places::new(connections_max);
+    // This budget counts connections, and not bytes: each client with a name gets a share of them.
     let shares = Budget::new(Gauge::default(), connections_max);
     let of_strangers = Budget::new(Gauge::default(), STRANGERS_BYTES);
     let graceful = GracefulShutdown::new();

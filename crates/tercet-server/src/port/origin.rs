@@ -72,6 +72,7 @@ pub(super) async fn check<F: Future<Output = Response>>(
     let Some(origin) = origin else {
         return next(Request::from_parts(head, body)).await;
     };
+    // Only streams, groups and queues have routes with further methods.
     let is_named = [STREAMS, GROUPS, QUEUES].iter().any(|start| head.uri.path().starts_with(start));
     let methods = if is_named { "GET, POST, PUT, PATCH, DELETE" } else { "GET, POST" };
     let mut response = if is_preflight {

@@ -1,4 +1,8 @@
 //! The headers by which a client keeps to one cluster and one generation, in every protocol.
+//!
+//! A recovery or a restore begins a new *generation*, whose log may lack records that a client has
+//! seen. Every answer names the cluster and its generation. A client that sends them back is
+//! refused by a node of another one, and so does not go on in a different log.
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue};
@@ -24,6 +28,7 @@ pub(super) async fn check<F: Future<Output = Response>>(
         Err(error) => Problem::from(error).for_request(request.headers()),
     };
     let condition = node.condition.borrow();
+    // The `origin` is the id that all generations share, and `cluster_id` that of this one.
     if let Some(origin) = condition.origin {
         response.headers_mut().insert(CLUSTER_HEADER, id_value(origin));
         response.headers_mut().insert(GENERATION_HEADER, condition.generation.into());

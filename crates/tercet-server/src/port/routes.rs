@@ -1,5 +1,8 @@
 //! Joins the routes of gRPC, HTTP and XML-RPC behind the checks that each request must pass, and
 //! answers a request that none of them takes.
+//!
+//! There are two sets of routes: all of them for a connection with a *place* within
+//! `limits.connections`, and a few for operators beyond that limit.
 
 use std::sync::Arc;
 

@@ -18,6 +18,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) struct ApiThread {
     pub(crate) runtime: Handle,
+    /// The thread, and the sender whose drop ends it; `None` only during the drop.
     running: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
 

@@ -1,4 +1,7 @@
 //! TLS on the client port, and the proofs by which clients say who they are.
+//!
+//! A node has a certificate from each of the cluster's secrets, and perhaps one from a user's own
+//! PKI. A client's *proof* is its token or certificate, and `ClientTrust::owner` says whose it is.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -108,7 +111,8 @@ impl ClientTrust {
         if let Some(pki) = &security.client_pki {
             // With a secret, the clients can do with tokens alone.
             if !pki.authorities.is_empty() || security.secrets.is_empty() {
-                trust.verifier = Some(verifier(pki, false)?);
+                let requires_certificate = false;
+                trust.verifier = Some(verifier(pki, requires_certificate)?);
             }
             let config = tls_config(pki, trust.verifier.clone())?;
             trust.tls.push(OwnCertificate { fingerprint: None, config });

@@ -122,7 +122,8 @@ impl Trust {
             subject.check_time()?;
         }
         if let Some(pki) = &security.peer_pki {
-            let subject = verify(&*verifier(pki, true)?, &pki.chain)
+            let requires_certificate = true;
+            let subject = verify(&*verifier(pki, requires_certificate)?, &pki.chain)
                 .map_err(|why| format!("the other nodes would refuse this one, because {why}"))?;
             if subject.node() != NodeId::new(node) {
                 return Err(format!(
@@ -211,6 +212,7 @@ impl Guard {
         if clients_lose_tls || peers_lose_tls {
             return Err("to give up TLS, first set accept_plain = true on all nodes".to_owned());
         }
+        // `insecure` is derived anew, so that the status warns only while a port is really open.
         let mut ports = options.kafka_sockets().chain([config.listen]);
         let is_open_to_clients =
             !security.covers_clients() && ports.any(|port| !port.ip().is_loopback());

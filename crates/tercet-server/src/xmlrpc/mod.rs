@@ -307,7 +307,8 @@ async fn get_log(context: Context, params: Vec<Value>) -> Result<Value, Fault> {
     };
     let from = numbers.first().map_or(Start::First, |from| Start::Seq(*from));
     let limit = numbers.get(1).map_or(LOG_LIMIT_DEFAULT, |limit| LOG_LIMIT_MAX.min(*limit));
-    let mode = Mode::new(true, context.deadline(None));
+    let is_linearizable = true;
+    let mode = Mode::new(is_linearizable, context.deadline(None));
     let mut cursor =
         Cursor::of_client(context.node, ReadSource::default(), from).with_pages(limit, LOG_BYTES);
     cursor.open(mode).await.map_err(|error| fault_of(&error))?;
@@ -325,6 +326,7 @@ async fn get_log(context: Context, params: Vec<Value>) -> Result<Value, Fault> {
 fn xml_bytes(record: &StreamRecord) -> usize {
     let value = record.value.as_deref().unwrap_or_default();
     let escaped = value.iter().filter(|byte| matches!(byte, b'<' | b'>' | b'&' | b'"' | b'\''));
+    // The tags take about 200 bytes. An escape such as `&quot;` adds up to 5, and base64 a third.
     200 + value.len() + (5 * escaped.count()).max(value.len() / 3)
 }
 

@@ -1,4 +1,7 @@
 //! The links that this node accepts, and on which it receives.
+//!
+//! Each connection has a task: it does the handshakes (`meet`), and then passes every frame to the
+//! driver (`hand_on`). Only so many connections have a *place*: a newer one displaces the oldest.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -35,7 +38,7 @@ pub(super) const STALL: Duration = if cfg!(test) { Duration::from_millis(50) } e
 #[derive(Debug)]
 struct AcceptedLink {
     received: Rc<Received>,
-    /// Notified when a newer connection takes the place of this one.
+    /// Notified when a newer connection wants the place of this one, which must then end.
     wanted: Notify,
 }
 
@@ -100,8 +103,8 @@ pub(super) async fn accept(
                 let _ = inbox.events.send(event);
             }
         });
-        // Handshakes run on the driver's thread. With one for each turn, many cannot delay a
-        // heartbeat.
+        // Handshakes run on the driver's thread. Only one begins in each turn of the driver, so
+        // that a flood of them cannot delay a heartbeat.
         tokio::task::yield_now().await;
     }
 }
@@ -117,6 +120,7 @@ pub(super) async fn receive(
 ) -> Option<LinkEvent> {
     let refused = |why: String| LinkEvent::Refused { address, why };
     let received = Rc::default();
+    // Completes when this node gets new secrets or certificates. The link must then be made anew.
     let replaced = local.guard.replaced();
     let (mut reader, remote) =
         match meet(stream, Rc::clone(&received), local, inbox, accepted).await {
@@ -129,6 +133,7 @@ pub(super) async fn receive(
     let sender = match channel {
         Channel::Control => &inbox.control,
         Channel::Bulk => {
+            // Only a bulk link carries frames that are longer than a HELLO.
             reader.trust();
             &inbox.bulk
         }

@@ -1,4 +1,8 @@
 //! The links that this node dials, and on which it sends.
+//!
+//! The driver queues frames and writes what the socket takes at once. The link's task (`dial`)
+//! connects, writes the rest, and connects again when the connection ends. A *route* is an address
+//! at which the peer may be found. A link has several, the best one first.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -25,8 +29,10 @@ use crate::peer::transport::{PeerSocket, Tls, Transport};
 /// them.
 const QUEUE_BYTES_MAX: usize = 96 << 20;
 /// How long a TCP connection may take to open. With the pause after it, this bounds the time
-/// between two calls, for which an empty node listens.
+/// between two attempts. An empty node listens for longer than that before it forms a cluster.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1250);
+/// The most pieces of the queue that one write takes.
+const WRITE_PIECES_MAX: usize = 64;
 /// The time between the first attempts on two routes.
 const NEXT_ROUTE: Duration = Duration::from_millis(50);
 
@@ -38,6 +44,7 @@ pub(crate) struct DialledLink {
     /// The peer at the other end of the connection; `None` while the link is down.
     pub(super) reached: RefCell<Option<Remote>>,
     pub(super) state: RefCell<DialledState>,
+    /// Wakes the link's task: bytes wait, the connection is broken, or the routes have changed.
     wake: Notify,
 }
 
@@ -99,8 +106,12 @@ impl DialledLink {
         };
         while state.is_waiting() {
             let written = {
-                let slices: Vec<IoSlice<'_>> =
-                    state.queue.iter().take(64).map(|piece| IoSlice::new(piece)).collect();
+                let slices: Vec<IoSlice<'_>> = state
+                    .queue
+                    .iter()
+                    .take(WRITE_PIECES_MAX)
+                    .map(|piece| IoSlice::new(piece))
+                    .collect();
                 stream.try_write(&slices)
             };
             match written {
@@ -173,6 +184,7 @@ pub(super) async fn dial(
         if routes.is_empty() {
             return;
         }
+        // Completes when this node gets new secrets or certificates. The link is then made anew.
         let replaced = local.guard.replaced();
         let attempt = tokio::select! {
             biased;

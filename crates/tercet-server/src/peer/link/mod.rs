@@ -4,6 +4,10 @@
 //! The driver never waits for a socket. [`DialledLink::send`] queues a frame, and
 //! [`DialledLink::pump`] writes as much as the socket takes. The link's task writes the rest later.
 //! A leader's entries are thus in flight before its own disk write begins.
+//!
+//! A node dials each peer twice: a *control* link for votes and heartbeats, and a *bulk* link for
+//! entries. A peer is named by its *slot*, the number that a new machine may take over. Its
+//! *routes* are the addresses at which it may be found.
 
 mod accept;
 mod dial;
@@ -45,7 +49,7 @@ const RETRY_FIRST: Duration = Duration::from_millis(10);
 const RETRY_MAX: Duration = Duration::from_millis(250);
 /// How long sent bytes may stay unacknowledged before the operating system closes the connection.
 const SILENCE: Duration = Duration::from_secs(5);
-/// The time between the ends of the links to two peers, when the trust of this node was replaced.
+/// When this node gets new secrets or certificates, its links end one peer at a time, so far apart.
 const RENEWAL_STEP: Duration = Duration::from_millis(100);
 /// How many messages may wait for the driver before the links stop reading.
 const INBOX: usize = 64;
@@ -90,6 +94,7 @@ pub(crate) struct Links {
     pub(crate) free_space: Option<FreeSpace>,
     local: Rc<Local>,
     events: mpsc::UnboundedSender<LinkEvent>,
+    /// The links that this node dials.
     outgoing: BTreeMap<(NodeId, Channel), Rc<DialledLink>>,
     accepted: Rc<RefCell<AcceptedLinks>>,
     /// The tasks of the links. They are aborted when this value is dropped.
@@ -164,11 +169,13 @@ impl Links {
             .any(|link| link.state.borrow().stream.as_ref().is_some_and(|stream| !stream.has_tls()))
     }
 
-    /// Sends one message to a node that may live elsewhere than the member in its slot.
+    /// Sends one message to `address`, on a connection of its own. This answers a machine that the
+    /// links to its slot may not lead to, such as one that was removed or replaced.
     pub(crate) fn send_to(&mut self, to: NodeId, address: String, message: &PeerMessage) {
         let mut pieces = Vec::with_capacity(2);
         wire::encode(message, self.free_space, &mut pieces);
         let local = Rc::clone(&self.local);
+        // Frees the tasks that have ended.
         while self.tasks.try_join_next().is_some() {}
         self.tasks.spawn_local(async move {
             // The node asks again, so it does not matter if the message is lost.
@@ -255,7 +262,7 @@ fn set_options(stream: &TcpStream) -> io::Result<()> {
     }
 }
 
-/// Completes when a link must end, because the trust with which it was made is `replaced`. The
+/// Completes when a link must end, because this node's secrets or certificates were `replaced`. The
 /// delay differs for each peer: if a leader lost all links at once, the others would elect another.
 async fn outdated(replaced: impl Future<Output = ()>, node: NodeId, peer: NodeId) {
     replaced.await;

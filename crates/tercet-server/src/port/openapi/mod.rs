@@ -96,6 +96,8 @@ fn operation_of_handler(route: &HttpRoute) -> Value {
     operation
 }
 
+/// Describes a route. `of_append` has the parameters of `POST /v1/records`, some of whose headers
+/// other routes take, too.
 fn operation_of(route: &HttpRoute, of_append: &[Value]) -> Value {
     let method = route.method.to_lowercase();
     let path = route.path;
