@@ -2,25 +2,30 @@
 //! uncommitted submits, records that were read, and answers that are not sent yet. It covers all
 //! protocols and threads.
 //!
-//! Memory is reserved before it is taken. Large reservations wait in the order of their arrival:
+//! Memory is reserved before it is taken: a [`Reservation`] counts its bytes until it is dropped.
+//! One of up to [`SMALL_BYTES`] is *small*, and never queues. A *large* one waits in a queue, in
+//! the order of arrival. Each kind of request may fill the budget up to its own mark:
 //!
-//! ```text
-//!   0          1/4                     3/4            limit
-//!   ├───────────┼───────────────────────┼───────────────┤
-//!    reads ahead   those that have waited   small ones, and the growth of large ones
-//! ```
-//! Nothing can deadlock. While large reservations hold at most a quarter, the next in the queue is
-//! admitted whatever its size. A reader waits without memory. A request that has arrived must keep
-//! its memory while it waits for more, so one at a time gets the *overdraft*: the right to exceed
-//! the limit. Small reservations never queue, and have an eighth of the limit whatever the large
-//! ones hold.
+//! | request | gets memory while the count stays within |
+//! | --- | --- |
+//! | a large *read ahead*: a page that its reader does not need yet | 1/4 of the limit |
+//! | the next large reservation in the queue | 3/4 of the limit |
+//! | a small reservation, or a large one that grows | the limit |
+//!
+//! Three exceptions make sure that nothing deadlocks:
+//!
+//! - While large reservations hold at most a quarter, the next in the queue is admitted whatever
+//!   its size.
+//! - Small reservations have an eighth of the limit, whatever the large ones hold.
+//! - A reader waits without memory. But a request that has arrived must keep its memory while it
+//!   waits for more, so one at a time gets the *overdraft*: the right to exceed the limit.
 //!
 //! Slow clients can keep their memory for minutes. While the queue is stalled, a waiter may
 //! *overtake* it if it leaves as much free as it takes. These waiters get at most a quarter
 //! together, so they cannot keep the queue stalled.
 //!
-//! A client with a name gets at most half of the room that the others leave. So it cannot use up
-//! the budget, and nobody has to configure a quota.
+//! A client with a name gets at most half of the room that the others leave: its *share*. So it
+//! cannot use up the budget, and nobody has to configure a quota.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -41,6 +46,8 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(10);
 /// The queue is stalled if it has admitted nobody for this long.
 const STALL: Duration = Duration::from_millis(100);
+/// The bytes for which one permit to overtake stands.
+const PERMIT_BYTES: usize = 1024;
 
 /// The bytes that clients use, and their limit. Clones share the count.
 #[derive(Clone, Debug)]
@@ -52,6 +59,7 @@ pub(crate) struct Budget {
 
 #[derive(Debug)]
 struct Total {
+    /// The bytes of all reservations.
     taken: Gauge<u64, AtomicU64>,
     /// The part of `taken` that is in large reservations. It changes only while `queue` is locked.
     large: AtomicU64,
@@ -59,6 +67,7 @@ struct Total {
     queue: Mutex<VecDeque<MemoryWaiter>>,
     /// The number of waiters that the queue has admitted.
     admitted_count: AtomicU64,
+    /// Its only permit is the overdraft.
     overdraft: Arc<Semaphore>,
     /// The room for those that overtake the queue, with a permit for each KiB.
     overtaking: Arc<Semaphore>,
@@ -70,6 +79,7 @@ struct Total {
 /// not read is not polled, and must not block the others.
 #[derive(Debug)]
 struct MemoryWaiter {
+    /// The count of the waiter's client, as in `Budget`.
     own: Option<Arc<AtomicU64>>,
     bytes: u64,
     grant: oneshot::Sender<Reservation>,
@@ -90,7 +100,7 @@ impl Budget {
             queue: Mutex::default(),
             admitted_count: 0.into(),
             overdraft: Semaphore::new(1).into(),
-            overtaking: Semaphore::new((bytes_max / 4) >> 10).into(),
+            overtaking: Semaphore::new(bytes_max / 4 / PERMIT_BYTES).into(),
             shares: Mutex::default(),
         };
         Self { all: Arc::new(all), own: None }
@@ -127,8 +137,8 @@ impl Budget {
         taken
     }
 
-    /// Waits for room, and reserves it. The caller must hold no large reservation but of reads
-    /// ahead.
+    /// Waits for room, and reserves it. The caller must hold no large reservation, except for reads
+    /// ahead: it could otherwise wait for its own memory.
     pub(crate) async fn reserve(&self, bytes: usize) -> Reservation {
         let mut taken = self.nothing();
         while !taken.resize_in_turn(bytes) {
@@ -148,9 +158,9 @@ impl Budget {
             if let Ok(taken) = tokio::time::timeout(STALL, &mut granted).await {
                 return taken.expect("a waiter leaves the queue with its memory");
             }
-            if self.all.admitted_count.load(Relaxed) == admitted_count
-                && let Some(taken) = self.overtake(bytes)
-            {
+            let is_stalled = self.all.admitted_count.load(Relaxed) == admitted_count;
+            if is_stalled && let Some(taken) = self.overtake(bytes) {
+                // This closes the waiter's channel, by which it is found in the queue.
                 drop(granted);
                 self.queue().retain(|waiter| !waiter.grant.is_closed());
                 return taken;
@@ -165,7 +175,7 @@ impl Budget {
 
     /// Reserves room past the stalled queue, if as much then stays free.
     fn overtake(&self, bytes: usize) -> Option<Reservation> {
-        let permits = u32::try_from(bytes >> 10).ok()?;
+        let permits = u32::try_from(bytes / PERMIT_BYTES).ok()?;
         let permit = Arc::clone(&self.all.overtaking).try_acquire_many_owned(permits).ok()?;
         let mut taken = self.nothing();
         taken._overtaking = Some(permit);
@@ -183,7 +193,8 @@ impl Budget {
         self.all.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Admits waiters in order. Only those of a client that has its share are overtaken.
+    /// Admits waiters in order, until one finds no room. A waiter whose client has used up its
+    /// share is passed over.
     fn serve(&self, mut queue: MutexGuard<'_, VecDeque<MemoryWaiter>>) {
         // Invariant: each waiter before `at` belongs to a client in `at_share`, which has used up
         // its share. Its later waiters are passed over, too, so each client keeps its order.
@@ -210,6 +221,7 @@ impl Budget {
                 let waiter = queue.remove(at).expect("it was found");
                 granted.push((waiter.grant, taken));
             } else if budget.leaves_headroom(0, bytes) {
+                // The budget has room, so it is the client's share that is used up.
                 at_share.push(client);
             } else {
                 break;
@@ -240,14 +252,15 @@ impl Budget {
         let all = &self.all;
         let is_small = large_part(bytes) == 0;
         let others = all.taken.get() - before;
+        // Small reservations always have an eighth of the limit.
         if is_small && others.saturating_sub(all.large.load(Relaxed)) + bytes <= all.bytes_max / 8 {
             return true;
         }
-        // A client must leave as much free as it uses, unless this is all that it uses. A large
-        // reservation may have its request beside it.
-        let own = self.own.as_ref().map_or(0, |own| own.load(Relaxed) - before);
-        let own = if is_small { own } else { large_part(own) };
-        let kept_free = if own > 0 { own + bytes } else { 0 };
+        // A client must leave as much free as it uses, unless this reservation is all that it has.
+        // Beside a large one, a small rest does not count: that may be the request which needs it.
+        let own_rest = self.own.as_ref().map_or(0, |own| own.load(Relaxed) - before);
+        let counted_rest = if is_small { own_rest } else { large_part(own_rest) };
+        let kept_free = if counted_rest > 0 { counted_rest + bytes } else { 0 };
         others + bytes + kept_free <= all.bytes_max
     }
 
@@ -258,8 +271,8 @@ impl Budget {
 
     /// Returns whether a reservation may become large when its turn has come.
     fn admits(&self, before: u64, bytes: u64) -> bool {
-        self.all.large.load(Relaxed) <= self.all.bytes_max / 4
-            || self.leaves_headroom(before, bytes) && self.fits(before, bytes)
+        let any_size_is_admitted = self.all.large.load(Relaxed) <= self.all.bytes_max / 4;
+        any_size_is_admitted || (self.leaves_headroom(before, bytes) && self.fits(before, bytes))
     }
 }
 
@@ -268,7 +281,9 @@ impl Budget {
 pub(crate) struct Reservation {
     budget: Budget,
     bytes: u64,
+    /// Set while this reservation may exceed the limit.
     overdraft: Option<OwnedSemaphorePermit>,
+    /// If it has overtaken the queue: its part of the room for those that do.
     _overtaking: Option<OwnedSemaphorePermit>,
 }
 
@@ -295,7 +310,8 @@ impl Reservation {
 
     /// Changes the size unless that would overtake a waiter, or there is no room.
     pub(crate) fn resize_in_turn(&mut self, bytes: usize) -> bool {
-        if bytes <= SMALL_BYTES || self.bytes() > SMALL_BYTES {
+        let becomes_large = bytes > SMALL_BYTES && self.bytes() <= SMALL_BYTES;
+        if !becomes_large {
             return self.resize(bytes).is_ok();
         }
         self.change(bytes, |taken, bytes, is_next| {
@@ -303,8 +319,9 @@ impl Reservation {
         })
     }
 
-    /// Changes the size for a read ahead, whose holder may wait for other memory later. So small
-    /// ones get only half of the room that small reservations always have.
+    /// Changes the size for a read ahead, if there is room. Its holder may wait for other memory
+    /// later, so it must leave room: a small one gets only half of the eighth that small
+    /// reservations always have, and a large one a quarter of the limit.
     pub(crate) fn resize_ahead(&mut self, bytes: usize) -> bool {
         self.change(bytes, |Self { budget: Budget { all, .. }, bytes: before, .. }, bytes, _| {
             let taken = all.taken.get() - before;
@@ -317,13 +334,15 @@ impl Reservation {
         })
     }
 
-    /// Waits until the next [`Self::resize`] to at most this size is certain to succeed.
+    /// Waits until the next [`Self::resize`] to at most this size is certain to succeed: until
+    /// there is room, or this reservation has the overdraft.
     pub(crate) async fn make_room(&mut self, bytes: usize) {
         if self.has_room(bytes) {
             return;
         }
         let mut overdraft = std::pin::pin!(Arc::clone(&self.budget.all.overdraft).acquire_owned());
-        // The overdraft may be gone for long, with a slow upload or a leader without a majority.
+        // The overdraft may be gone for long, with a slow upload or a leader without a majority. So
+        // this looks for room after each pause.
         while !self.has_room(bytes) {
             let permit = tokio::time::timeout(PAUSE, &mut overdraft).await;
             self.overdraft = permit.ok().map(|permit| permit.expect("it is never closed"));
@@ -368,7 +387,8 @@ impl Reservation {
         self.overdraft.is_some() || bytes <= self.bytes() || self.change(bytes, may_grow)
     }
 
-    /// Shrinks, or grows if `may_grow` agrees. That gets the new size, and whether nobody waits.
+    /// Shrinks, or grows if `may_grow` agrees, and returns whether it has the new size. `may_grow`
+    /// gets the reservation as it is, the new size, and whether the queue is empty.
     fn change(&mut self, bytes: usize, may_grow: impl FnOnce(&Self, u64, bool) -> bool) -> bool {
         let budget = &self.budget;
         let before = self.bytes;

@@ -1,4 +1,15 @@
-//! What happened on this node in the last minutes, for those who watch it.
+//! What happened on this node in the last ten minutes, for those who watch it, such as the web UI.
+//!
+//! The history is a list of [`Report`]s: events, messages from peers, and *states*. A state is a
+//! picture of the node: its role, its term, its commit index, and the end of its log. To stay
+//! small, the history leaves out three things:
+//!
+//! - A state has only the entries that have changed since the state before it. A new reader first
+//!   gets a whole state, which is merged from all earlier ones.
+//! - A report is *idle* if it is no news: a heartbeat, or a state in which only the election
+//!   deadline has moved. Of several idle reports in a row, only the last is kept.
+//! - A node is *busy* after more than `CALM_MAX` events and messages between two states. It then
+//!   leaves most of them out, but not its *decisions*, such as a vote or a change of its role.
 //!
 //! The driver reports ([`Reporter`]), and readers follow at their own speed ([`History::read`]). A
 //! reader never slows the driver: one that is too slow misses reports.
@@ -101,9 +112,9 @@ struct Kept {
     reports: VecDeque<(u64, Report)>,
     /// The number of the next report.
     next: u64,
-    /// The state before the first report.
+    /// The state before the first report, merged from the states that were dropped.
     before: Option<ReportedState>,
-    /// Whether the last report is a state in which only the deadline differs from the one before.
+    /// Whether the last report is idle, so that the next idle one replaces it.
     is_last_idle: bool,
 }
 
@@ -170,11 +181,13 @@ impl Kept {
             && (first.at() < oldest || self.reports.len() > REPORTS_MAX)
         {
             if let Some((_, Report::State(state))) = self.reports.pop_front() {
-                self.before = Some(after(self.before.take(), state));
+                self.before = Some(merge_states(self.before.take(), state));
             }
         }
     }
 
+    /// Returns the reports from a place on, and moves the place after them. A reader that is new,
+    /// or has missed reports, first gets the whole state as it was before them.
     fn read(&self, place: &mut HistoryPlace, now: Micros) -> Vec<Report> {
         let first = self.reports.front().map_or(self.next, |(number, _)| *number);
         let from = match place {
@@ -193,7 +206,7 @@ impl Kept {
         let mut state = self.before.clone();
         for (_, report) in self.reports.range(..from) {
             if let Report::State(next) = report {
-                state = Some(after(state, next.clone()));
+                state = Some(merge_states(state, next.clone()));
             }
         }
         *place = HistoryPlace::Before(self.next);
@@ -202,8 +215,12 @@ impl Kept {
     }
 }
 
-/// Adds what is known about the log from the states before this one.
-fn after(before: Option<ReportedState>, mut state: ReportedState) -> ReportedState {
+/// Returns `state`, with the earlier entries that the state before it has. In a state, `log` has
+/// the entries from the index `from` on, and both are `None` if the log has not changed.
+///
+/// With the entries 5, 6, 7 before, and 7, 8 in `state`, the result has the old 5, 6 and the new
+/// 7, 8. If there is a gap between the two, it has only the new ones.
+fn merge_states(before: Option<ReportedState>, mut state: ReportedState) -> ReportedState {
     let Some(before) = before else { return state };
     let Some(from) = state.from else {
         return ReportedState { from: before.from, log: before.log, ..state };
@@ -237,7 +254,7 @@ pub(crate) struct Reporter {
     shown_last: u64,
     /// The first index from which on the log may differ from the reported one.
     changed_from: u64,
-    /// How many events and messages came since then.
+    /// How many events and messages came since the last state.
     count: usize,
     /// Whether more than [`CALM_MAX`] came between the last two states.
     is_busy: bool,
@@ -289,7 +306,8 @@ impl Reporter {
         }
         let kind = event.kind();
         // A busy leader commits thousands of times a second.
-        if self.has_room(is_worth_telling(kind) && kind != "commit") {
+        let is_decision = is_worth_telling(kind) && kind != "commit";
+        if self.has_room(is_decision) {
             let fields = event.fields(self.node);
             let fields = fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
             self.push_event(term, kind, fields, event.to_string());
@@ -318,7 +336,8 @@ impl Reporter {
             told: is_worth_telling(kind),
             seq: Some(self.next_seq()),
         };
-        self.history.push(Report::Event(event), false);
+        let is_idle = false;
+        self.history.push(Report::Event(event), is_idle);
     }
 
     /// Reports a message that has arrived.
@@ -331,7 +350,8 @@ impl Reporter {
                 | MessageKind::ReadIndex
                 | MessageKind::ReadIndexReply
         );
-        if !changes_nothing && !self.has_room(false) {
+        let is_decision = false;
+        if !changes_nothing && !self.has_room(is_decision) {
             return;
         }
         let at = self.history.now();
@@ -386,7 +406,7 @@ impl Reporter {
     }
 
     /// Reports the state of the node, if it has changed. `cut` are the peers to which the lab lets
-    /// no message through, and `read` reads entries of the log.
+    /// no message through, and `read` reads the entries of the log from an index on.
     pub(crate) fn state(
         &mut self,
         status: Option<&Status>,
@@ -403,14 +423,15 @@ impl Reporter {
         let mut state =
             ReportedState { cut, sync, health, first: self.first, ..self.state_of(at, status) };
         let shown = self.shown.replace(state.clone());
-        if self.changed_from <= last || last < self.shown_last {
+        let has_log_changed = self.changed_from <= last || last < self.shown_last;
+        if has_log_changed {
             self.add_log(&mut state, last, read);
         }
-        // A follower's deadline moves with every heartbeat.
+        // A follower's deadline moves with every heartbeat, so the comparison leaves it out.
         let deadline = state.deadline;
-        let was = shown.as_ref().and_then(|shown| shown.deadline);
+        let old_deadline = shown.as_ref().and_then(|shown| shown.deadline);
         let is_idle = shown.is_some_and(|shown| ReportedState { at, deadline, ..shown } == state);
-        if !is_idle || was != deadline {
+        if !is_idle || old_deadline != deadline {
             self.history.push(Report::State(state), is_idle);
         }
     }
@@ -423,8 +444,8 @@ impl Reporter {
         read: impl FnOnce(u64) -> Vec<LoggedEntry>,
     ) {
         let from = if self.is_busy {
-            // The values would be out of date before anybody has read them. The next calm state
-            // has the whole end of the log.
+            // The values would be out of date before anybody has read them, so one blank entry
+            // marks the end of the log. The next state that is not busy has the last entries.
             state.log = Some(vec![ReportedEntry { term: state.term, ..ReportedEntry::default() }]);
             self.changed_from = 0;
             last

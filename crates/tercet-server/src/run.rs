@@ -1,5 +1,8 @@
 //! Runs a node from its start to its stop: ports, threads, the driver, and the exit code for a
 //! supervisor.
+//!
+//! The calling thread becomes the driver's: the *owner* of the replica. Clients are served by the
+//! *API threads*, which reach the driver through channels.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -150,6 +153,7 @@ fn run_boxed(
     let owner_runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(internal)?;
 
+    // A listener belongs to the runtime in which it is made.
     let client_listener;
     let kafka_sockets;
     {
@@ -177,7 +181,7 @@ fn run_boxed(
     };
 
     let (stop_tx, stop) = watch::channel(false);
-    let NodeWiring { handle, mut desk } = wire_up(&config, options, stop, api_runtime)?;
+    let NodeWiring { handle, mut channels } = wire_up(&config, options, stop, api_runtime)?;
     api_runtime.spawn(async move {
         shutdown.await;
         let _ = stop_tx.send(true);
@@ -185,7 +189,8 @@ fn run_boxed(
     let (api_done_tx, api_done) = tokio::sync::oneshot::channel();
     let (api_stop_tx, api_stop) = tokio::sync::oneshot::channel::<()>();
     let limits = config.limits;
-    let kafka = (!kafka_sockets.is_empty()).then(|| (kafka_sockets, desk.options.kafka.clone()));
+    let kafka =
+        (!kafka_sockets.is_empty()).then(|| (kafka_sockets, channels.options.kafka.clone()));
     let origins = port::Origins::new(&config);
     let connections_max = connections_max(limits.connections_max, descriptors_max);
     // The API opens only when the directory is known to be this node's.
@@ -216,12 +221,13 @@ fn run_boxed(
         let _ = api_start_tx.send(());
         on_ready(listening);
     };
-    let outcome = owner_runtime.block_on(own(&config, &mut desk, Rc::new(peer_listener), ready));
+    let outcome =
+        owner_runtime.block_on(run_driver(&config, &mut channels, Rc::new(peer_listener), ready));
     let _ = api_stop_tx.send(());
     if outcome.is_ok() {
         // Dropping the driver's channels fails all commands that still wait, so that connections
         // can end.
-        drop(desk);
+        drop(channels);
         let _ = owner_runtime.block_on(async { tokio::time::timeout(API_STOP, api_done).await });
     }
     drop(api_threads);
@@ -240,8 +246,10 @@ fn internal(error: std::io::Error) -> ServeError {
 
 /// The two ends of the channels between the service and the driver.
 struct NodeWiring {
+    /// The service's end.
     handle: NodeHandle,
-    desk: DriverChannels,
+    /// The driver's end.
+    channels: DriverChannels,
 }
 
 /// Makes these channels, and the state that both sides share. Starts the task that follows changes
@@ -285,7 +293,7 @@ fn wire_up(
         guard: guard.clone(),
     };
     let handle = NodeHandle::new(shared, budget.clone());
-    let desk = DriverChannels {
+    let channels = DriverChannels {
         commands,
         progress,
         condition,
@@ -300,7 +308,7 @@ fn wire_up(
         lab: lab::Hooks::new(config),
         options,
     };
-    Ok(NodeWiring { handle, desk })
+    Ok(NodeWiring { handle, channels })
 }
 
 /// Returns how many threads serve clients. Half of the cores are left to the driver and the disk.
@@ -333,9 +341,10 @@ fn connections_max(configured: usize, descriptors_max: usize) -> usize {
 }
 
 /// Runs the driver. Starts it again, with a new incarnation, each time the node loses its state.
-async fn own(
+/// `ready` is called when the data directory has been opened for the first time.
+async fn run_driver(
     config: &ServerConfig,
-    desk: &mut DriverChannels,
+    channels: &mut DriverChannels,
     listener: Rc<TcpListener>,
     ready: impl FnOnce(),
 ) -> Result<(), ServeError> {
@@ -352,9 +361,10 @@ async fn own(
             }
         };
         let owner =
-            driver::run(config, desk, Rc::clone(&listener), lost.take(), &mut random, on_open);
+            driver::run(config, channels, Rc::clone(&listener), lost.take(), &mut random, on_open);
         match tasks.run_until(owner).await {
             Ok(DriverEnd::Stopped) => return Ok(()),
+            // A node that was fenced must be opened again.
             Ok(DriverEnd::Fenced) => {}
             Ok(DriverEnd::Removed(why)) => return Err(ServeError::Removed(why)),
             Err(DriverError::Open { source: source @ OpenError::Removed { .. }, .. }) => {

@@ -22,7 +22,7 @@ pub(crate) struct MemoryClaim(Arc<Mutex<ClaimState>>);
 
 #[derive(Debug)]
 struct ClaimState {
-    /// It exceeds `taken` if the attempt has found no room.
+    /// The bytes that the attempt has asked for. They exceed `taken` if it has found no room.
     needed: usize,
     taken: Reservation,
 }
@@ -46,7 +46,8 @@ impl MemoryClaim {
             let empty = ClaimState { needed: 0, taken: budget.nothing() };
             let ClaimState { needed, taken: mut held } =
                 std::mem::replace(&mut *claim.lock(), empty);
-            if result.is_ok() || needed <= held.bytes() {
+            let had_room = needed <= held.bytes();
+            if result.is_ok() || had_room {
                 held.resize_anyway(needed);
                 return result.map(|answer| Reserved(answer, held));
             }

@@ -55,6 +55,7 @@ pub(crate) fn stream_error(error: &StreamError) -> ApiError {
     if matches!(why, StreamRefusal::Backlog(_)) {
         answer.retry_after_ms = Some(1000);
     }
+    // The first two are about a group, so they name no stream.
     if matches!(why, StreamRefusal::HasMembers | StreamRefusal::NotIdle) || !error.has_stream() {
         return answer;
     }

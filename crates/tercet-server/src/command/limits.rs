@@ -1,5 +1,8 @@
 //! Checks a [`Request`] against the configured limits, and says how much memory it takes. The
 //! service checks the requests of clients with it, and the driver those that peers forward.
+//!
+//! *Framing* is what an encoding adds to the content, such as lengths and names. A *plain* request
+//! only appends bare values to the stream `default`, and takes less memory than others.
 
 use tercet_client::{ApiError, Reason};
 use tercet_replica::Request;
@@ -94,7 +97,8 @@ impl Limits {
         Ok(total.bytes + framing)
     }
 
-    /// Returns the size of the largest record that a topic's own limit can allow.
+    /// Returns the size of the largest record that a topic's own limit can allow. That is
+    /// `limits.value` if the operator has set it, or else the limit of a whole request.
     pub(crate) fn record_bytes_ceiling(&self) -> usize {
         let is_set = self.value_bytes_max != Self::default().value_bytes_max;
         if is_set { self.value_bytes_max } else { self.request_bytes_max }

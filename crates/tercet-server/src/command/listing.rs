@@ -14,6 +14,7 @@ pub(crate) enum ListOrder {
     Dead,
 }
 
+/// Which rows a list has, and in which order.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Listing {
     /// A part of each name, in lower case.
@@ -28,6 +29,7 @@ impl Listing {
         Self { part: part.to_lowercase(), order, skip }
     }
 
+    /// Returns whether a name passes the filter, in any case.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.part.is_empty() || name.to_lowercase().contains(&self.part)
     }

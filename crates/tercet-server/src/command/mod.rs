@@ -1,9 +1,9 @@
 //! The vocabulary between the service and the driver, which do not know each other.
 //!
 //! ```text
-//!  service ── Command::Read { range, reply } ──► driver
-//!          ◄── Page, on `reply` ────────────────
-//!          ◄── Progress, Condition: published to all, without a question
+//!  service ── DriverCommand::Read { range, reply } ──► driver
+//!          ◄── Page, on `reply` ──────────────────────
+//!          ◄── NodeProgress, Condition: published to all, without a question
 //! ```
 
 mod claim;

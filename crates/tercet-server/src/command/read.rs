@@ -3,6 +3,9 @@
 //! Only the driver knows how much memory a page takes. So the [`ReadReply`] carries a reservation
 //! that the driver enlarges. Without room it answers [`ReadAnswer::Needs`], and the reader waits
 //! and asks again.
+//!
+//! The file also has the other questions about streams: a [`Query`] for their descriptions, and a
+//! [`PartitionsQuery`] for the ends of partitions.
 
 use std::sync::{LazyLock, Weak};
 
@@ -47,22 +50,28 @@ pub(crate) struct Range {
     /// stream.
     pub(crate) is_for_topic: bool,
     pub(crate) start: Start,
+    /// The most records and batches to return.
     pub(crate) limit: u64,
     /// The most bytes of records to return, approximately. At least one record is returned.
     pub(crate) bytes_max: u64,
     /// Whether the page may end before a corrupt entry. A client that reads only one page gets an
     /// error instead, because it could take a short page for the end of the stream.
     pub(crate) up_to_damage: bool,
+    /// Which batches the page has as they are stored.
     pub(crate) undecoded: Undecoded,
+    /// If set, the read encodes records itself, into `Page::encoded`.
     pub(crate) encoder: Option<RecordEncoder>,
+    /// Which records of transactions the reader sees.
     pub(crate) isolation: Isolation,
 }
 
 /// A [`RecordPage`] with its memory.
 #[derive(Debug)]
 pub(crate) struct Page {
+    /// The records that the range's encoder has encoded. They come before the others.
     pub(crate) encoded: EncodedRecords,
     pub(crate) records: Vec<StreamRecord>,
+    /// The batches that are left as they are stored. They lie between the records.
     pub(crate) batches: Vec<StoredBatch>,
     pub(crate) stream_id: u64,
     /// The id of the log's generation, in the pages of a [`Cursor`](crate::service::Cursor).
@@ -72,11 +81,17 @@ pub(crate) struct Page {
     /// The sequence number after this page. It exceeds [`Self::end_seq`] if the read began beyond
     /// that.
     pub(crate) resume_seq: u64,
+    /// The number of records from `resume_seq` on, if it is known.
     pub(crate) records_left: Option<u64>,
+    /// The number up to which the stream is compacted.
     pub(crate) compacted_seq: u64,
+    /// The number after the last tombstone that compaction has removed, or 0.
     pub(crate) purged_seq: u64,
+    /// Only numbers before this one belong to aborted transactions, or to the gaps of an import.
     pub(crate) aborted_seq: u64,
+    /// When the first of `records` was appended.
     pub(crate) first_appended: Option<AppendTime>,
+    /// Whether `records` are for a consumer of Kafka, and their topic has `LogAppendTime`.
     pub(crate) has_append_time: bool,
     /// The memory of the records; `None` if it is counted elsewhere.
     pub(crate) taken: Option<Reservation>,
@@ -211,6 +226,7 @@ pub(crate) struct ReadReply {
     pub(crate) taken: Reservation,
     /// The bytes that stay reserved even if the page is smaller.
     pub(crate) bytes_min: usize,
+    /// Whether the reader holds other pages. It then gets memory only while much is free.
     pub(crate) is_ahead: bool,
 }
 

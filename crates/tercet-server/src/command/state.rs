@@ -1,5 +1,9 @@
 //! The state of the node, as the driver publishes it. [`NodeProgress`] changes with every commit,
 //! and [`Condition`] rarely.
+//!
+//! A recovery or a restore begins a new *generation* of the cluster, in which the same sequence
+//! numbers may have other records. So a client can name the cluster and the generation that it has
+//! read, and the checks here refuse it at any other.
 
 use std::time::{Duration, Instant};
 
@@ -48,6 +52,7 @@ pub(crate) struct Condition {
     pub(crate) has_disk_trouble: bool,
     /// Whether the leader refuses records because of full disks, as far as this node knows.
     pub(crate) refuses_records: bool,
+    /// Whether it has enough of the log to know which names of clients are revoked.
     pub(crate) knows_revocations: bool,
     pub(crate) is_stopping: bool,
     /// When the driver published this. A new time alone wakes nobody.

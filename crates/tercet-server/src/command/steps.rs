@@ -1,5 +1,6 @@
-//! Turns the messages of the service `Streams` into operations. HTTP makes the same messages, so
-//! both protocols get the same checks.
+//! Checks the messages of the gRPC service `Streams`, and turns them into *operations*: the steps
+//! of an atomic request, each an action on one stream. HTTP makes the same messages, so both
+//! protocols get the same checks. The file also checks names, and converts records and limits.
 
 use std::time::Duration;
 
@@ -83,6 +84,7 @@ pub(super) fn position_action(change: v1::PositionChange) -> Result<Action, ApiE
         let why = format!("a note of {} bytes; {NOTE_BYTES_MAX} are allowed", note.len());
         return Err(ApiError::new(Reason::TooLarge, why));
     }
+    // A deletion may also name the consumer with the empty name.
     let consumer = match next_seq {
         None => group_name(&consumer)?,
         Some(_) => consumer_name(&consumer)?,
@@ -93,7 +95,8 @@ pub(super) fn position_action(change: v1::PositionChange) -> Result<Action, ApiE
 /// Checks a change of a stream, apart from its compaction and its partitions.
 fn operation_of_change(request: &v1::ChangeStreamRequest) -> Result<Operation, ApiError> {
     let target = Target::parse(&request.stream)?;
-    if target.has_number && target.name.split().1 == 0 {
+    let names_partition_0 = target.has_number && target.name.split().1 == 0;
+    if names_partition_0 {
         let why =
             "it is a partition: name the topic without a number, which changes all partitions";
         return Err(super::invalid(format!("stream {target}: {why}")));
@@ -152,6 +155,7 @@ pub(crate) fn operations_of_change(
         return invalid("partitions go with create or configure");
     }
 
+    // A new stream gets its compaction in the same operation, and an existing one in a further one.
     let mut first = operation.action.clone();
     let mut settings = None;
     if let Some(compaction) = compaction {
@@ -168,7 +172,8 @@ pub(crate) fn operations_of_change(
     Ok(actions.map(|action| Operation { action, ..operation.clone() }).collect())
 }
 
-/// Returns the settings of a topic that stand for a compaction.
+/// Returns the settings of a topic that stand for a compaction. A field that is not set changes
+/// nothing, and a compaction that is turned off removes the policy.
 fn settings_of(compaction: v1::Compaction) -> SettingChanges {
     let v1::Compaction { enabled, tombstone_retention_ms, min_lag_ms } = compaction;
     // Kafka's clients read these as signed numbers.
@@ -208,7 +213,8 @@ pub(crate) fn name_of(kind: &str, text: &str) -> Result<Name, ApiError> {
         return Ok(Target::parse(text)?.name);
     }
     let bad = |why| format!("{kind} {}: {why}", crate::command::quoted(text));
-    // Only a stream has partitions. The parser's message lists the characters, without the colon.
+    // The name of a topic has no colon, though the parser takes one for a partition. So a text with
+    // a colon is replaced by one that the parser refuses, with the list of allowed characters.
     let checked = if text.contains(':') { ":" } else { text };
     checked.parse().map_err(|why: String| ApiError::new(Reason::Invalid, bad(why)))
 }

@@ -1,4 +1,5 @@
-//! The open transactions of Kafka's producers, as operators see them.
+//! Describes the open transactions of Kafka's producers for operators: who holds each, since when,
+//! and which streams and groups it has touched.
 
 use std::collections::BTreeSet;
 
@@ -7,10 +8,13 @@ use tercet_streams::{Catalog, TableKind, TransactionInfo};
 
 use super::steps::millis;
 
-/// Returns the most memory for describing all transactions. Their table has the id of a stream
-/// where a description has its name.
+/// The memory of a description, for each byte in the catalog's table of transactions. That table
+/// has the id of a stream where a description has its name.
+const MEMORY_PER_BYTE: usize = 32;
+
+/// Returns the most memory for describing all transactions.
 pub(crate) fn transactions_memory(catalog: &Catalog) -> usize {
-    32 * catalog.room(TableKind::Transactions).used
+    MEMORY_PER_BYTE * catalog.room(TableKind::Transactions).used
 }
 
 /// Describes the open transactions at a log time, the oldest first.

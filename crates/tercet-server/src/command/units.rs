@@ -8,6 +8,8 @@ use tercet_text::{suspect_age_millis, suspect_millis};
 
 use super::steps::millis;
 use super::{invalid, of_stream};
+/// A limit of size below this many bytes was probably meant in a larger unit.
+const PLAUSIBLE_BYTES_MIN: u64 = 1_000_000;
 
 /// Checks the limits, the ages and the times of the records in a request.
 pub(crate) fn check(operations: &[Operation], exact_units: bool) -> Result<(), ApiError> {
@@ -75,6 +77,6 @@ pub(crate) fn suspects(action: &Action) -> impl Iterator<Item = String> {
     };
     let age =
         age.and_then(|age| suspect_age_millis(millis(age))).map(|why| format!("the age {why}"));
-    let bytes = bytes.filter(|bytes| (1..1_000_000).contains(bytes));
+    let bytes = bytes.filter(|bytes| (1..PLAUSIBLE_BYTES_MIN).contains(bytes));
     age.into_iter().chain(bytes.map(|bytes| format!("the limit of size is only {bytes} bytes")))
 }

@@ -1,4 +1,8 @@
-//! A view of the catalog. The driver makes one in constant time, and other threads answer from it.
+//! A *view* is a copy of the catalog at one moment. The driver makes one in constant time, and
+//! other threads answer from it: this file describes and lists its streams.
+//!
+//! The first partition of a topic has the topic's name, such as `orders`. Its *further* partitions
+//! are `orders:1`, `orders:2` and so on.
 
 use std::cmp::Reverse;
 
@@ -24,7 +28,7 @@ pub(crate) struct CatalogView {
     pub(crate) log_ms: u64,
     /// The limits of `default`, which are in the configuration.
     pub(crate) retention: Retention,
-    /// `default`, while the log is plain. Its size is then not in the catalog.
+    /// The stream `default`, while the log has nothing else. Its size is then not in the catalog.
     pub(crate) plain: Option<StreamInfo>,
     /// The reason why this node cannot know of other streams, if it cannot.
     pub(crate) lacks_streams: Option<ApiError>,
@@ -39,6 +43,7 @@ impl CatalogView {
         Box::new(Self { catalog, log_ms: 0, retention, plain, lacks_streams: None })
     }
 
+    /// Returns the streams from a name on. `default` gets the figures that the catalog lacks.
     fn streams(&self, from: &str) -> impl Iterator<Item = StreamInfo> + use<'_> {
         self.catalog.list(from).map(|info| {
             if !info.name.is_default() {
@@ -53,9 +58,8 @@ impl CatalogView {
         self.streams(name.as_str()).next()
     }
 
-    fn further_partitions(&self, topic: &Name, wanted: bool) -> Vec<StreamInfo> {
-        let count = if wanted { PARTITIONS_MAX } else { 1 };
-        (1..count).map_while(|number| self.stream(&topic.partition(number)?)).collect()
+    fn further_partitions(&self, topic: &Name) -> Vec<StreamInfo> {
+        (1..PARTITIONS_MAX).map_while(|number| self.stream(&topic.partition(number)?)).collect()
     }
 
     pub(crate) fn totals(&self) -> v1::StreamTotals {
@@ -84,7 +88,7 @@ impl CatalogView {
             ListOrder::Records => StreamInfo::records,
         };
         let rank = |first: StreamInfo| {
-            let further: u64 = self.further_partitions(&first.name, true).iter().map(figure).sum();
+            let further: u64 = self.further_partitions(&first.name).iter().map(figure).sum();
             (Reverse(figure(&first) + further), first.name)
         };
         let mut ranks = Vec::from_iter(topics.map(rank));
@@ -97,7 +101,7 @@ impl CatalogView {
         let found = match query {
             Query::One(target, _) => vec![self.one(target)?],
             Query::Topic(name, _) => {
-                self.stream(name).into_iter().chain(self.further_partitions(name, true)).collect()
+                self.stream(name).into_iter().chain(self.further_partitions(name)).collect()
             }
             Query::List { prefixes, after, limit, by_topic, listing, .. } => {
                 self.list(prefixes, after, *limit, *by_topic, listing)
@@ -144,7 +148,7 @@ impl CatalogView {
             if bytes > LIST_BYTES {
                 break;
             }
-            let further = self.further_partitions(&stream.name, by_topic);
+            let further = if by_topic { self.further_partitions(&stream.name) } else { Vec::new() };
             bytes += further.iter().chain([&stream]).map(listed_bytes).sum::<usize>();
             found.push(stream);
             found.extend(further);

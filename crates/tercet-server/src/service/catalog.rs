@@ -1,5 +1,6 @@
-//! Questions about the catalog. They are answered from a [`CatalogView`], and never on the driver's
-//! thread.
+//! Answers questions about the catalog, which has the streams, the consumers and the queues. The
+//! driver only hands out a [`CatalogView`]: a copy at one moment, which it makes in constant time.
+//! The question is a closure, `look`, that runs on another thread.
 //!
 //! | | its work grows with | runs |
 //! | --- | --- | --- |
@@ -41,6 +42,7 @@ impl NodeHandle {
     ) -> Result<Box<CatalogView>, ApiError> {
         let view =
             self.ask_again(deadline, |reply| DriverCommand::View { linearizable, reply }).await?;
+        // The node may have got another log in the meantime.
         self.check_reader()?;
         Ok(view)
     }
@@ -102,7 +104,8 @@ impl NodeHandle {
         {
             return Some(cached.totals);
         }
-        let view = self.view(false, Instant::now() + TOTALS_TIME).await.ok()?;
+        let linearizable = false;
+        let view = self.view(linearizable, Instant::now() + TOTALS_TIME).await.ok()?;
         if view.catalog.bytes() <= SMALL_BYTES {
             return Some(view.totals());
         }
@@ -144,7 +147,9 @@ impl NodeHandle {
             let why = "too many clients ask for lists: try again later";
             return Err(ApiError::new(Reason::Overloaded, why));
         };
-        let view = self.view(false, Instant::now() + QUEUE_TIMEOUT).await?;
+        // The new view needs no barrier: it is as good as the first if it is no older.
+        let needs_barrier = false;
+        let view = self.view(needs_barrier, Instant::now() + QUEUE_TIMEOUT).await?;
         if view.catalog.index() < index {
             return Err(lost_state());
         }

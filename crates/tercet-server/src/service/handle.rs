@@ -48,6 +48,7 @@ pub struct NodeHandle {
     pub(crate) client: ClientName,
     /// `None` if the request has not come over a socket.
     pub(crate) caller: Option<Arc<Caller>>,
+    /// The client's share of the memory.
     pub(crate) budget: Budget,
 }
 
@@ -74,8 +75,11 @@ pub struct Shared {
     pub(crate) decompressions: Turns,
     /// The last totals of a large catalog.
     pub(crate) totals: tokio::sync::Mutex<Option<CachedTotals>>,
+    /// When the oldest unread records of consumers were appended.
     pub(crate) ages: AgeCache,
+    /// By which rules keys came into their partitions, for the routing of tombstones.
     pub(crate) placements: Placements,
+    /// Who writes and reads through this node.
     pub(crate) clients: Clients,
     /// What happened on this node lately.
     pub(crate) history: Arc<History>,
@@ -165,6 +169,7 @@ impl NodeHandle {
     /// - `DEADLINE` if the deadline passed.
     pub async fn read_barrier(&self, deadline: Instant) -> Result<(), ApiError> {
         self.ask_again(deadline, |reply| DriverCommand::Barrier { reply }).await?;
+        // The node may have got another log in the meantime.
         self.check_generation()
     }
 

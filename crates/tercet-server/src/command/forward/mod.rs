@@ -1,5 +1,15 @@
 //! The encoding of submits that a node forwards to the leader, and of the answers. A submit is
-//! forwarded at most once, and its operations encode themselves.
+//! forwarded at most once.
+//!
+//! Each has a *label*: its name, or the whole of a request that has no records. Its operations take
+//! one of four forms:
+//!
+//! | operations | field |
+//! | --- | --- |
+//! | an append of bare values to `default` | `records` and `expect_next` |
+//! | a trim of `default` | only the label, and `accepts_loss` |
+//! | any others, while the cluster has version 5 | `operations_of_version_5` |
+//! | any others | `operations` |
 
 mod version_5;
 
@@ -26,9 +36,10 @@ pub(crate) struct WireSubmit {
     /// A number that the answer repeats.
     #[prost(uint64, tag = "1")]
     id: u64,
+    /// The values of an append to `default`.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     records: Vec<Bytes>,
-    /// The request's name, encoded as in the log.
+    /// The request's label, encoded as in the log.
     #[prost(bytes = "bytes", tag = "3")]
     request: Bytes,
     #[prost(uint64, optional, tag = "4")]
@@ -77,6 +88,7 @@ pub(crate) const VERSION_WHOLE_TOPICS: u32 = 6;
 /// alone.
 pub(crate) fn beyond_first_partition(request: &Request, catalog: &Catalog) -> Option<ApiError> {
     let needs_routing = |operation: &&Operation| {
+        // Records without keys may go to any partition, so the first one will do.
         let records = operation.records();
         let has_no_key = !records.is_empty() && records.iter().all(|record| record.key.is_none());
         operation.reach != Reach::Stream && !has_no_key && catalog.has_partitions(&operation.stream)
@@ -123,6 +135,7 @@ pub(crate) fn encode_submit(
 
 fn encode_operation(operation: &Operation) -> Bytes {
     let record_bytes = operation.records().iter().map(NewRecord::bytes).sum::<usize>();
+    // The capacity is a guess at the framing of each record, and of the operation.
     let mut out = Vec::with_capacity(record_bytes + 16 * operation.records().len() + 64);
     operation.encode(&mut out);
     out.into()
@@ -163,6 +176,7 @@ fn request_of(wire: WireSubmit) -> Result<Request, ApiError> {
     let needs_records = matches!(label, RequestId::Numbered(_) | RequestId::Key(_));
     let count = wire.operations.len() + wire.operations_of_version_5.len();
     if count == 0 {
+        // A request that waits for every member may only recall records that are committed.
         if wire.records.is_empty() && needs_records && !wire.wait_all {
             return Err(unreadable("it has no records"));
         }

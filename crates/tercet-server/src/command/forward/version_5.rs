@@ -1,4 +1,5 @@
-//! Operations as release 0.4.0 forwards them, for a cluster that is not upgraded yet.
+//! Operations as release 0.4.0 forwards them to the leader, for a cluster that is not upgraded yet.
+//! `WireOperation::of` turns an operation into these protobuf messages, and `into_operation` back.
 //!
 //! These messages are frozen: a new action is refused before the upgrade, and gets none. This file
 //! goes with the next release, which no longer runs cluster version 5.
@@ -33,6 +34,7 @@ pub(super) struct WireOperation {
     /// the next, and takes the first partition.
     #[prost(bool, tag = "14")]
     is_for_topic: bool,
+    /// The partitions that may have the keys of its tombstones, if the sender has searched.
     #[prost(message, optional, tag = "15")]
     searched: Option<WireLiveKeys>,
 }

@@ -74,7 +74,8 @@ impl NodeHandle {
     ///   many requests of the last ten minutes: try again later.
     /// - `NO_LEADER`, `LEADERSHIP_LOST` or `DEADLINE` if no leader did it in time.
     pub async fn trim(&self, what: v1::Trim, deadline: Instant) -> Result<u64, ApiError> {
-        self.trim_with(what, false, deadline).await
+        let accepts_loss = false;
+        self.trim_with(what, accepts_loss, deadline).await
     }
 
     /// Does the same. With `accepts_loss`, it also removes unfinished jobs.
@@ -84,7 +85,8 @@ impl NodeHandle {
         accepts_loss: bool,
         deadline: Instant,
     ) -> Result<u64, ApiError> {
-        let trim = submit::trim(self, what, accepts_loss, false, deadline);
+        let never_forward = false;
+        let trim = submit::trim(self, what, accepts_loss, never_forward, deadline);
         let audited = format!("delete {}{}", which_records(what), loss_text(accepts_loss));
         Ok(self.operate(audited, trim).await?.first_seq)
     }
@@ -135,7 +137,8 @@ impl NodeHandle {
         let what = format!("use the lab: {action:?}");
         let deadline = Instant::now() + crate::lab::TIMEOUT;
         let done = self.ask(deadline, |reply| DriverCommand::Interfere { action, reply });
-        // A class has no tokens, and its nodes say themselves what the lab does.
+        // A cluster for teaching has no tokens, and its nodes say themselves what the lab does. So
+        // it needs no audit event.
         if !self.guard.trust().clients.has_tls() {
             return done.await?;
         }

@@ -26,7 +26,8 @@ use crate::service::write::operations::LIST_MAX;
 use crate::service::{Context, NodeHandle};
 
 const ROWS_MAX: usize = 4096;
-/// A rate is that of the current window and the one before.
+/// Bytes are counted in periods of this length. A rate is that of the current window and the one
+/// before.
 const WINDOW: Duration = Duration::from_secs(30);
 /// The most bytes of a client's own name that are kept.
 const ID_BYTES_MAX: usize = 128;
@@ -129,6 +130,8 @@ impl ClientRow {
 
     /// Returns the bytes that it writes and reads in a second.
     fn rates(&self, now: Duration) -> [u64; 2] {
+        // The two windows have begun at `begun`, but a new row counts from its first use. A rate is
+        // measured over a second at least.
         let begun = Duration::from_secs(window_of(now).saturating_sub(1) * WINDOW.as_secs());
         let ms = millis(now.saturating_sub(begun.max(self.first))).max(1000);
         self.flows_at(now).map(|bytes| (1000 * (bytes.previous + bytes.current)).div_ceil(ms))
@@ -216,7 +219,9 @@ impl ClientTable {
 pub(crate) struct Clients {
     started: Instant,
     table: Mutex<ClientTable>,
+    /// Where each of Kafka's consumers has begun to fetch.
     pub(crate) fetch_starts: FetchStarts,
+    /// Where groups without an offset have begun to read.
     pub(crate) first_reads: FirstReads,
 }
 

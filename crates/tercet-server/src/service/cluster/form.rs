@@ -1,5 +1,6 @@
-//! Forms a new cluster on an operator's command. `tercet-replica/src/forming/order.rs` has the
-//! rules.
+//! Forms a new cluster on an operator's command. This node gives its driver the *order* to form it,
+//! and repeats that until the cluster runs: each answer says how far the members have agreed.
+//! `tercet-replica/src/forming/order.rs` has the rules.
 
 use std::time::{Duration, Instant};
 
@@ -14,8 +15,8 @@ use crate::service::NodeHandle;
 const PAUSE: Duration = Duration::from_millis(20);
 
 impl NodeHandle {
-    /// Forms a cluster of this node and its peers, which must all be empty. If there are
-    /// `members`, they must be those nodes.
+    /// Forms a cluster of this node and its peers, which must all be empty. Unless `members` is
+    /// empty, it must name exactly those nodes.
     pub(crate) async fn form(
         &self,
         members: &[u32],

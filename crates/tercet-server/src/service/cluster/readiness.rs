@@ -1,4 +1,12 @@
-//! Whether a node may serve a request, by the condition that its driver has published.
+//! Whether a node may serve a request, by the condition that its driver has published. There are
+//! three reasons why it may not give records to a client:
+//!
+//! - It is *fenced*: it serves nothing.
+//! - Its log is of another *generation* than the client has read. A recovery or a restore begins a
+//!   new one, in which the same sequence numbers may have other records.
+//! - It lacks a part of the log, and so cannot know whether the client's name is revoked.
+//!
+//! `Freshness` also ends the reads that follow a stream when the node falls behind its leader.
 
 use std::time::{Duration, Instant};
 
@@ -124,7 +132,8 @@ impl Freshness {
             if failures.receiver_count() == 0 {
                 continue;
             }
-            // A leader of the paper's Raft answers INVALID until it has committed a record.
+            // A leader that runs Raft as in the paper, without an entry at the start of its term,
+            // answers INVALID until it has committed a record. That is no failure of this node.
             if let Err(error) = node.read_barrier(Instant::now() + CHECK_TIMEOUT).await
                 && error.reason != Reason::Invalid
             {

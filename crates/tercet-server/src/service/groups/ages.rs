@@ -1,8 +1,8 @@
 //! The age of a lag: for how long the oldest record that a consumer has not read has waited.
 //!
 //! It counts from the append, because a writer may give a record any time. Only a read finds that
-//! record, which may follow holes. Its time never changes, so a consumer that is stuck costs one
-//! read, however often it is asked for.
+//! record, since compaction or an abort may have removed those before it. Its time never changes,
+//! so it is cached, and a consumer that is stuck costs one read, however often it is asked for.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -100,7 +100,8 @@ impl<'a> Ages<'a> {
     /// Returns the age of each lag in milliseconds, if there is a record and the time to read it.
     pub(crate) async fn of(&mut self, lags: &[Option<Unread>]) -> Vec<Option<u64>> {
         let mut ages = vec![None; lags.len()];
-        // If the reads do not suffice for all, later answers get to the others.
+        // The reads may not suffice for all. So each answer begins at a random lag, and later
+        // answers get to the others.
         let first = usize::try_from(random_u64() % lags.len().max(1) as u64).expect("an index");
         for at in (first..lags.len()).chain(0..first) {
             let Some(unread) = &lags[at] else { continue };
@@ -145,8 +146,8 @@ impl<'a> Ages<'a> {
     }
 }
 
-/// Returns an age as people count it: by the time of day, because log time leaves outages out. But
-/// log time never runs too fast, so it corrects a clock that is behind.
+/// Returns an age as people count it: by the time of day, because log time stands still while no
+/// node runs. But log time never runs too fast, so it corrects a clock that is behind.
 fn age(appended: AppendTime, log_ms: u64, time_of_day_ms: u64) -> u64 {
     let by_log = log_ms.saturating_sub(appended.log_ms);
     time_of_day_ms.saturating_sub(appended.time_of_day_ms).max(by_log)

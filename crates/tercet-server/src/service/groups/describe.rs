@@ -1,5 +1,7 @@
-//! Turns a [`VisibleGroup`] into its message: its members, and its place and lag in each partition
-//! of its topics. The memory of each part is added to the request's claim.
+//! Turns a [`VisibleGroup`] into its message: its members, and for each partition of its topics its
+//! place and its *lag*, which is the number of records that it has not read. The memory of each
+//! part is first added to the request's *claim*. Without room that fails, and
+//! `NodeHandle::reserved` waits for memory and begins again.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -49,7 +51,9 @@ impl Context {
                 );
                 return Err(ApiError::new(Reason::NotFound, why));
             }
-            let mut lags = self.lags(false, deadline).await?;
+            // The load of the group has waited for the read barrier already.
+            let needs_barrier = false;
+            let mut lags = self.lags(needs_barrier, deadline).await?;
             self.message_of(group, &mut lags, claim, deadline).await
         };
         self.node.reserved(deadline, describe).await
@@ -65,6 +69,7 @@ impl Context {
         Ok(LagReaders { counter: Counter::new(&self.node), ages: Ages::new(&self.node, log_ms) })
     }
 
+    /// Describes a group whose members are loaded.
     pub(super) async fn message_of(
         &self,
         mut group: VisibleGroup,
@@ -79,8 +84,10 @@ impl Context {
             let bytes = streams.iter().map(|stream| ITEM_MEMORY + 4 * stream.name.as_str().len());
             claim.add(bytes.sum()).map(|()| streams)
         };
-        let streams = self.node.inspect(false, deadline, look).await??;
+        let needs_barrier = false;
+        let streams = self.node.inspect(needs_barrier, deadline, look).await??;
         let offsets = group.offset_messages(streams, &members, lags).await;
+        // In Kafka's newer protocols, the epoch of the assignment stands for the generation.
         let assignment = group.members.as_ref().and_then(|members| members.assignment.as_ref());
         let epoch = assignment.map(|assignment| assignment.epoch);
         let generation =

@@ -1,9 +1,9 @@
-//! Where Kafka's consumers have begun to fetch each partition. A group without an offset is there,
-//! as far as anyone can tell. Its latest fetch says less, because clients fetch far ahead of their
-//! programs.
+//! Remembers the record at which each of Kafka's consumers has begun to fetch a partition. If its
+//! group has no offset there, its lag is counted from this *place*. Its latest fetch says less,
+//! because clients fetch far ahead of their programs.
 //!
-//! A fetch names no group, so a consumer is known by its host and its client id. If several
-//! connections have the same ones, the latest place counts. So a lag may be too small, but is not
+//! A fetch names no group, so a consumer is known by its host and its client id. If several open
+//! connections have the same ones, the furthest place counts. So a lag may be too small, but is not
 //! made up.
 
 use std::collections::{BTreeSet, HashMap};
@@ -27,8 +27,8 @@ struct FetchKey {
 #[derive(Clone, Debug)]
 struct FetchStart {
     seq: u64,
-    /// The place outlives its connection, which a consumer that is stuck may leave idle until it is
-    /// closed.
+    /// Shows whether the connection is still open. The place outlives it, because a consumer that
+    /// is stuck may leave its connection idle until that is closed.
     connection: Weak<()>,
 }
 
@@ -72,6 +72,7 @@ impl FetchStarts {
         let mut halves = self.lock();
         let place = halves.get(&key)?.clone();
         let seq = place.seq;
+        // This copies it to the newer half.
         halves.insert(key, place);
         Some(seq)
     }
@@ -90,6 +91,7 @@ impl FetchStarts {
 #[derive(Default, Debug)]
 pub(crate) struct FetchedStreams {
     ids: BTreeSet<u64>,
+    /// It lives as long as the connection, and each place has a weak reference to it.
     connection: Arc<()>,
 }
 

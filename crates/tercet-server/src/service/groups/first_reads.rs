@@ -1,9 +1,10 @@
-//! The record at which a group has begun to read a partition in which it has no offset. A group
-//! that fails on its first record is stuck there.
+//! The *first read* of a group: the record at which it has begun to read a partition in which it
+//! has no offset. A group that fails on its first record is stuck there, until someone skips it.
 //!
 //! A member asks for its group's offset, gets none, and then fetches from where its settings say.
-//! Only that fetch counts. Clients fetch far ahead of their programs, so the first fetch at a new
-//! leader, or on a new connection, may lie behind the record. That is good enough for
+//! The leader notes the request, and takes the place from the fetch that follows it. No other fetch
+//! counts. Clients fetch far ahead of their programs, so the first fetch at a new leader, or on a
+//! new connection, may lie after the record at which the program is stuck. That is good enough for
 //! [an alert](super::uncommitted), but a skip there would lose records.
 //!
 //! The place outlasts the members, because they must stop before anyone can skip. It is only a hint
@@ -41,10 +42,13 @@ impl ReaderKey {
 /// The member that has last asked for an offset that is not there.
 #[derive(Debug)]
 struct FirstReader {
+    /// Its host and its client id, by which its fetch is recognised.
     caller: Arc<Caller>,
+    /// When it has asked.
     asked: Instant,
     /// Whether it has fetched since then. Until it does, `began` is that of the member before it.
     has_fetched: bool,
+    /// The sequence number from which it has fetched.
     began: Option<u64>,
     /// When its group was last seen with members.
     seen: Instant,
@@ -226,7 +230,9 @@ impl NodeHandle {
     /// Forgets where a group that was deleted has begun.
     pub(crate) fn forget_first_reads(&self, group: &ConsumerName) {
         if let Some(mut table) = self.first_reads_table() {
-            table.places(group, false, Instant::now(), |_| true);
+            let has_members = false;
+            let is_over = |_: u64| true;
+            table.places(group, has_members, Instant::now(), is_over);
         }
     }
 }

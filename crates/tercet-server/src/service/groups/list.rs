@@ -1,5 +1,8 @@
-//! Lists groups. They are copied from the catalog in batches, by name or by their rank, until the
-//! answer is full. Only its members tell whether a group is shown, so a batch may add nothing.
+//! Lists consumer groups. They are copied from the catalog in batches until the answer is full: in
+//! the order of their names, or in that of a *ranking* by their lag.
+//!
+//! A group is hidden if a member reads a topic that the client may not read. The members are not in
+//! the catalog, and are read for each group of a batch. So a whole batch may add nothing.
 
 use std::time::Instant;
 
@@ -16,7 +19,7 @@ use crate::service::Context;
 use crate::service::write::intake::is_linearizable;
 use crate::service::write::operations::LIST_MAX;
 
-/// The most groups that are copied from the catalog at once, while the driver waits.
+/// The most groups that are copied from the catalog at once.
 const BATCH: usize = 100;
 
 /// The groups with which a list goes on.
@@ -36,11 +39,12 @@ impl Context {
         listing: Listing,
         deadline: Instant,
     ) -> Result<Reserved<v1::ListGroupsResponse>, ApiError> {
-        // A request that waits must be small. No name is this long, so the rest changes no
-        // comparison.
+        // A request that waits for memory must be small, so these texts are cut. No name is this
+        // long, so that changes no comparison.
         for text in request.after.iter_mut().chain([&mut request.prefix]) {
             *text = text[..text.ceil_char_boundary(CONSUMER_BYTES_MAX + 1)].to_owned();
         }
+        // `reserved` repeats the attempt until its claim of memory has had room.
         let list = |claim, deadline| self.list_groups(request.clone(), &listing, claim, deadline);
         self.node.reserved(deadline, list).await
     }
@@ -124,6 +128,8 @@ impl Context {
                 .map(|group| group.claimed(&claim))
                 .collect::<Result<Vec<_>, _>>()
         };
-        self.node.scan_with_time(false, deadline, look).await?
+        // The list has waited for its read barrier at its beginning.
+        let needs_barrier = false;
+        self.node.scan_with_time(needs_barrier, deadline, look).await?
     }
 }

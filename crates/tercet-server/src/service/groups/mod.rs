@@ -1,13 +1,15 @@
-//! Groups as people see them. All of it is in the log, so any node can answer. This file loads the
-//! part of a group that a client may see, as a [`VisibleGroup`]. `list.rs` and `describe.rs` show
-//! such groups, and `resets.rs` changes them.
+//! Consumer groups as people see them. Their offsets and members are in the log, so any node can
+//! answer. This file loads the part of a group that a client may see, as a [`VisibleGroup`].
+//! `list.rs` and `describe.rs` show such groups, and `resets.rs` changes them.
 //!
 //! ```text
 //!  catalog ─► offsets, generation ─┐
 //!  internal stream ─► members ─────┼─► the group's topics ─► catalog: their partitions ─► lag
 //! ```
-//! A client sees the groups that Kafka's `DescribeGroups` would show it. A native consumer may have
-//! the same name as a hidden group: then the client sees only that consumer.
+//! A client sees the groups that Kafka's `DescribeGroups` would show it. A group that reads a topic
+//! which the client may not read is *hidden*. A *native* consumer stores its offsets through
+//! Tercet's own API, and has no members. It may have the same name as a hidden group: then the
+//! client sees only that consumer.
 
 pub(crate) mod ages;
 mod describe;
@@ -54,7 +56,9 @@ struct VisibleOffset {
 /// The stored state of a group, with the offsets that a client may read.
 pub(super) struct VisibleGroup {
     pub(super) name: ConsumerName,
+    /// What the catalog has of Kafka's group with this name. `None` for a native consumer.
     stored: Option<GroupInfo>,
+    /// For how long it has been out of use, if it is.
     pub(super) idle: Option<Duration>,
     /// Its offsets, by the id of the stream.
     offsets: BTreeMap<u64, VisibleOffset>,
@@ -77,6 +81,7 @@ pub(super) struct VisibleGroup {
     members_bytes: usize,
 }
 
+/// Returns a client's name, and the prefixes of all topics that it may read.
 pub(crate) fn rights_of(principal: &Principal) -> Rights {
     Rights { name: principal.name.as_str().to_owned(), prefixes: principal.narrow("") }
 }
@@ -109,6 +114,7 @@ impl VisibleGroup {
         }
         let mut offsets = BTreeMap::new();
         for position in consumer.positions() {
+            // Kafka's clients can commit a negative offset, which is no place in the stream.
             if may_read(position.stream) && offset_of_seq(position.next_seq) >= 0 {
                 let offset =
                     VisibleOffset { next_seq: position.next_seq, note: position.note.into() };
@@ -219,6 +225,7 @@ impl Context {
         Ok(self.node.reserved(deadline, load).await?.0)
     }
 
+    /// Makes one attempt of `find_group`, and adds the memory of the group to `claim`.
     async fn load_group(
         &self,
         name: ConsumerName,
@@ -279,7 +286,8 @@ impl Context {
         if group.stored.is_none() || group.is_queue() || !self.node.knows_first_reads() {
             return Ok(());
         }
-        let view = self.node.view(false, self.deadline(None)).await?;
+        let linearizable = false;
+        let view = self.node.view(linearizable, self.deadline(None)).await?;
         let Some(consumer) = view.catalog.consumer(group.name.as_str()) else { return Ok(()) };
         let rights = rights_of(self.principal()?);
         // Members that cannot be read count as subscribed to nothing.
@@ -305,6 +313,8 @@ impl Context {
         topics: BTreeSet<String>,
         deadline: Instant,
     ) -> Result<Vec<StreamInfo>, ApiError> {
-        self.node.inspect(false, deadline, move |catalog| partitions_in(catalog, &topics)).await
+        let linearizable = false;
+        let look = move |catalog: &Catalog| partitions_in(catalog, &topics);
+        self.node.inspect(linearizable, deadline, look).await
     }
 }

@@ -1,4 +1,5 @@
-//! Selects the groups of a list, and orders them by their lag. That takes only their offsets: their
+//! Selects the consumer groups of a list, and orders them by their *lag*: the number of records
+//! that they have not read, or the age of the oldest one. That takes only their offsets: their
 //! members are read for the few that an answer has.
 
 use std::cmp::Reverse;
@@ -22,8 +23,11 @@ const RANKED_MEMORY: usize = 192;
 /// The groups that a list has.
 #[derive(Clone)]
 pub(super) struct GroupSelection {
+    /// The beginning of their names.
     pub(crate) prefix: String,
+    /// If set, only the groups that read this topic.
     pub(crate) topic: Option<String>,
+    /// A further filter on their names, and their order.
     pub(crate) listing: Listing,
 }
 
@@ -83,7 +87,8 @@ struct GroupLags {
 }
 
 impl GroupLags {
-    /// Adds a group, with the lag behind its offsets and behind its first reads.
+    /// Adds a group with its lag. That counts from its offsets, and in a partition without one from
+    /// the record at which a member has begun: its *first read*.
     fn add(
         &mut self,
         node: &NodeHandle,
@@ -96,6 +101,7 @@ impl GroupLags {
         let first = self.unread.len();
         let mut lag = 0;
         for position in consumer.positions() {
+            // Kafka's clients can commit a negative offset, which is no place in the stream.
             if rights.may_read(position.stream.split().0) && offset_of_seq(position.next_seq) >= 0 {
                 lag += self.add_place(&consumer.stream_of(position), position.next_seq);
             }
@@ -147,7 +153,9 @@ impl Context {
             }
             Ok::<_, ApiError>(lags)
         };
-        let GroupLags { mut groups, unread } = self.node.scan(false, deadline, look).await??;
+        let linearizable = false;
+        let GroupLags { mut groups, unread } =
+            self.node.scan(linearizable, deadline, look).await??;
         if order == ListOrder::Age {
             let ages = ages.of(&unread).await;
             let oldest =

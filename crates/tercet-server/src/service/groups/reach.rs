@@ -1,5 +1,7 @@
-//! Who may see and change the settings of a group. They hold for the topics that their author may
-//! read: their [`SettingsReach`].
+//! Who may see and change the settings of a group. A client may read the topics with certain
+//! prefixes. The settings that it stores apply only to those topics, so its prefixes are stored
+//! with them, as their *reach* ([`SettingsReach`]). Another client sees the settings if its own
+//! prefixes overlap the reach, and may change them if they cover it.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -17,16 +19,18 @@ impl Context {
         name: &ConsumerName,
         deadline: Instant,
     ) -> Result<Option<BTreeMap<String, String>>, ApiError> {
+        let is_linearizable = false;
         let stored = self
             .node
-            .inspect(false, deadline, |catalog| catalog.consumer(name.as_str())?.group())
+            .inspect(is_linearizable, deadline, |catalog| catalog.consumer(name.as_str())?.group())
             .await?;
         let Some(GroupInfo { settings, .. }) = stored else { return Ok(Some(BTreeMap::new())) };
         let rights = rights_of(self.principal()?);
-        if rights.may_read("") {
+        let may_read_all = rights.may_read("");
+        if may_read_all {
             return Ok(Some(settings));
         }
-        let is_hidden = match self.find_group(name.clone(), false, deadline).await {
+        let is_hidden = match self.find_group(name.clone(), is_linearizable, deadline).await {
             Err(error) if error.reason == Reason::NotFound => true,
             found => found?.shares_name || !SettingsReach::of(&settings).meets(&rights.prefixes),
         };

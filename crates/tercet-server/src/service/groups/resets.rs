@@ -1,6 +1,13 @@
-//! Resets and deletes groups. Each request begins with [`Action::RequireIdle`], so the log itself
-//! refuses it if a member has joined meanwhile. The members of a neighbour's group with the same
-//! name do not count.
+//! Resets and deletes consumer groups. A *reset* moves a group's stored offsets: to the first
+//! record, to the end, to a time, or to one record. A *skip* is a reset past the one record at
+//! which the group is stuck.
+//!
+//! Only a group without members may be changed. So each request to the log begins with
+//! [`Action::RequireIdle`], and the log itself refuses it if a member has joined meanwhile.
+//!
+//! A *neighbour* is a client with the rights to other topics. Its group may have the same name as
+//! this client's consumer (`shares_name`). The members of that group do not count, so the request
+//! then has no `RequireIdle`, and touches only this client's offsets.
 
 use std::time::{Duration, Instant};
 
@@ -84,7 +91,9 @@ impl Context {
         }
         let name = consumer_name(&request.group)?;
         self.allow_group(name.as_str())?;
-        let group = match self.find_group(name.clone(), true, deadline).await {
+        let is_linearizable = true;
+        let group = match self.find_group(name.clone(), is_linearizable, deadline).await {
+            // A reset that names a topic may create the group.
             Err(error) if error.reason == Reason::NotFound && topic.is_some() && !skips => {
                 self.new_group(name, deadline).await?.ok_or(error)?
             }
@@ -99,13 +108,15 @@ impl Context {
             let old_seq = group.stored_seq(stream.id);
             let next_seq = match start {
                 Start::Seq(seq) if skips => {
-                    // The first record of the partition can be skipped even if a member began
-                    // later.
+                    // `first_reads` has the record at which a member without an offset began. It is
+                    // ignored if it lies after `seq`: the partition's first record can be skipped
+                    // even if a member began later.
                     let began = group.first_reads.get(&stream.id).filter(|began| **began <= seq);
                     self.seq_after_skip(stream, seq, old_seq, began.copied(), deadline).await?
                 }
                 Start::Seq(seq) => check_place(stream, seq)?,
                 Start::First | Start::Last(_) | Start::Since(_) => {
+                    // A page of no records only finds the sequence number of the start.
                     let mut cursor = self.cursor(stream, start).with_pages(0, 1);
                     cursor.read(Mode { deadline, ..Mode::local() }).await?.resume_seq
                 }
@@ -119,6 +130,7 @@ impl Context {
                 next_seq,
             });
             // A consumer without members may commit at any time, and a skip must not move it back.
+            // So a skip fails unless the old offset is still stored. 0 stands for none.
             let expect_seq = skips.then(|| old_seq.unwrap_or(0));
             operations.push(position(&group, stream, Some(next_seq), expect_seq));
         }
@@ -164,9 +176,9 @@ impl Context {
         Cursor::new(self.node.clone(), ReadSource::of(stream), start)
     }
 
-    /// Returns the number after `seq`, if `seq` is the group's next record. The group is at its
-    /// offset `stored`, or else where it `began`. A record that is gone must not stand for the one
-    /// after it, which nobody has looked at.
+    /// Checks that `seq` is the group's next record, and returns the number after it. The group is
+    /// at its offset `stored`, or else where it `began`. If the record at `seq` is gone, the skip
+    /// fails: it must not drop the next record instead, which nobody has looked at.
     async fn seq_after_skip(
         &self,
         stream: &StreamInfo,
@@ -180,6 +192,7 @@ impl Context {
             return Ok(after);
         }
         let from = stored.or(began).unwrap_or(0).max(stream.first_seq);
+        // The next record may follow holes, so only a read finds it. Each page has one at most.
         let mut cursor = self.cursor(stream, Start::Seq(from)).with_pages(1, 1);
         let mut next = None;
         while next.is_none() && !cursor.is_at_end() {
@@ -229,13 +242,15 @@ impl Context {
         }
     }
 
+    /// Deletes a group, unless it has had a member or stored an offset within the time `idle`.
     async fn try_deletion(
         &self,
         name: ConsumerName,
         idle: Duration,
         deadline: Instant,
     ) -> Result<v1::DeleteGroupResponse, ApiError> {
-        let group = self.find_group(name, true, deadline).await?;
+        let is_linearizable = true;
+        let group = self.find_group(name, is_linearizable, deadline).await?;
         Self::check_empty(&group)?;
         if group.idle.is_some_and(|so_far| so_far < idle) {
             return Err(stream_error(&StreamError::without_stream(StreamRefusal::NotIdle)));
@@ -243,18 +258,18 @@ impl Context {
         // If the name also has what the client may not see, only the client's offsets go.
         if group.has_foreign_offsets || group.shares_name {
             let mut partitions = self.partitions(group.topics.clone(), deadline).await?;
+            // As when a group expires, an idle one loses only the offsets of Kafka's clients.
             if !idle.is_zero()
                 && let Some(streams) = &group.kafka_streams
             {
                 partitions.retain(|stream| streams.contains(&stream.name));
             }
-            let deletions = Vec::from_iter(
-                partitions.iter().map(|stream| position(&group, stream, None, None)),
-            );
+            let deletions =
+                Vec::from_iter(partitions.iter().map(|stream| delete_position(&group, stream)));
             self.change_offsets(&group, idle, &deletions, deadline).await?;
         } else {
             let prefixes = rights_of(self.principal()?).prefixes;
-            self.carry_out(vec![require_idle(&group, idle, Some(prefixes))], deadline).await?;
+            self.carry_out(vec![delete_if_idle(&group, idle, prefixes)], deadline).await?;
         }
         self.node.forget_first_reads(&group.name);
         Ok(v1::DeleteGroupResponse {})
@@ -270,8 +285,9 @@ impl Context {
     ) -> Result<(), ApiError> {
         let own = name.clone();
         let members = move |catalog: &Catalog| catalog.consumer(own.as_str())?.group()?.members;
-        if let Ok(Some(_)) = self.node.inspect(false, deadline, members).await
-            && let Ok(group) = self.find_group(name, false, deadline).await
+        let is_linearizable = false;
+        if let Ok(Some(_)) = self.node.inspect(is_linearizable, deadline, members).await
+            && let Ok(group) = self.find_group(name, is_linearizable, deadline).await
             && group.reads(stream.split().0)
         {
             let why = StreamRefusal::HasMembers;
@@ -291,7 +307,8 @@ impl Context {
             let is_free = in_log(catalog.consumer(name.as_str()), &rights) == InLog::Missing;
             is_free.then(|| VisibleGroup::new(name.clone()))
         };
-        self.node.inspect(false, deadline, look).await
+        let is_linearizable = false;
+        self.node.inspect(is_linearizable, deadline, look).await
     }
 
     /// Refuses at once what the log would refuse, so that a dry run says it, too.
@@ -314,13 +331,15 @@ impl Context {
         positions: &[Operation],
         deadline: Instant,
     ) -> Result<(), ApiError> {
+        // Each request keeps one place for `RequireIdle`.
         for (done, part) in positions.chunks(OPERATIONS_MAX - 1).enumerate() {
             let result = if group.shares_name {
+                // Without `RequireIdle`, these may pass for commits, which are not audited.
                 let what =
                     format!("change the offsets of the consumer {}", quoted(group.name.as_str()));
                 self.node.operate(what, self.carry_out(part.to_vec(), deadline)).await
             } else {
-                self.carry_out([&[require_idle(group, idle, None)], part].concat(), deadline).await
+                self.carry_out([&[require_idle(group, idle)], part].concat(), deadline).await
             };
             match result {
                 Ok(()) => {}
@@ -338,15 +357,22 @@ impl Context {
     }
 }
 
-/// With the prefixes that a client may read, the operation deletes the group.
-fn require_idle(group: &VisibleGroup, idle: Duration, prefixes: Option<Vec<String>>) -> Operation {
-    let deletes = prefixes.is_some();
-    let prefixes = prefixes.unwrap_or_default();
-    let action = Action::RequireIdle { group: group.name.clone(), idle, deletes, prefixes };
+/// Returns the operation that fails unless the group has been out of use for the time `idle`.
+fn require_idle(group: &VisibleGroup, idle: Duration) -> Operation {
+    let group = group.name.clone();
+    let action = Action::RequireIdle { group, idle, deletes: false, prefixes: Vec::new() };
     Operation::new(Name::default_stream(), action)
 }
 
-/// Names a place for those who count as Kafka does, and for those who do not.
+/// Returns the operation that also deletes the group. It fails if the group has an offset outside
+/// of `prefixes`, which are those of the topics that the client may read.
+fn delete_if_idle(group: &VisibleGroup, idle: Duration, prefixes: Vec<String>) -> Operation {
+    let group = group.name.clone();
+    let action = Action::RequireIdle { group, idle, deletes: true, prefixes };
+    Operation::new(Name::default_stream(), action)
+}
+
+/// Names a place both by Kafka's offset, which counts from 0, and by its sequence number.
 fn both_numbers(seq: u64) -> String {
     format!("offset {} (sequence number {seq})", seq - 1)
 }
@@ -363,7 +389,12 @@ fn check_place(stream: &StreamInfo, seq: u64) -> Result<u64, ApiError> {
     Err(of_stream(&stream.name, invalid(format!("there is no {}: {why}", both_numbers(seq)))))
 }
 
-/// Returns the operation that stores an offset, or deletes it if there is no `next_seq`.
+fn delete_position(group: &VisibleGroup, stream: &StreamInfo) -> Operation {
+    position(group, stream, None, None)
+}
+
+/// Returns the operation that stores an offset, or deletes it if there is no `next_seq`. With
+/// `expect_seq`, it fails unless that is the stored one.
 fn position(
     group: &VisibleGroup,
     stream: &StreamInfo,

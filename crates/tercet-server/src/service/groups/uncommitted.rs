@@ -1,9 +1,13 @@
 //! Finds the partitions that a group reads, and in which it has never stored an offset. A group
 //! that is stuck on its first record has only such partitions, so the catalog shows no lag for it.
 //!
-//! A member that fails there often ends, and is started again. So
-//! [its first read](super::first_reads) counts even while it is gone. Where that is not known, the
-//! first fetch of a running member stands in.
+//! So the place of such a group comes from one of two hints:
+//!
+//! - Its [*first read*](super::first_reads) is the fetch that followed a member's request for the
+//!   missing offset. It counts even while the member is gone, because a member that fails there
+//!   often ends, and is started again.
+//! - Where that is not known, the *first fetch* of a running member stands in: the record with
+//!   which its connection began in a partition that is assigned to it.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -36,7 +40,8 @@ pub(crate) struct Uncommitted {
 }
 
 impl NodeHandle {
-    /// Returns such partitions, as far as their members have fetched from this node.
+    /// Returns such partitions, as far as their members have fetched from this node. Their memory
+    /// is added to `claim`.
     pub(crate) async fn uncommitted(
         &self,
         catalog: &Catalog,

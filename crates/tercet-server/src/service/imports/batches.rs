@@ -1,8 +1,19 @@
-//! Checks the batches of an import, and appends them.
+//! Checks the record batches that `tercet import` has fetched from another cluster, the *source*,
+//! and appends them at the offsets that they have there.
 //!
-//! A request has megabytes for many partitions. It becomes entries of the size that a producer
-//! makes, so that other clients wait no longer than a producer would make them. Each entry is
-//! replicated while the next one is checked.
+//! A request has megabytes for many partitions: one *part* for each, which is a sequence of Kafka's
+//! batches. It becomes entries of the size that a producer makes, so that other clients wait no
+//! longer than a producer would make them. A *slice* is what one entry takes of one part.
+//!
+//! ```text
+//!  request  │ part of orders:1       │ part of orders:2 │
+//!  entries  │ slice         │ slice  ┆ slice   │ slice  │
+//!             entry 1         entry 2            entry 3
+//! ```
+//! Each entry is replicated while the next one is checked. A request may end before its parts do,
+//! and the result of each part tells the importer where to go on.
+//!
+//! The request counts in Kafka's offsets, and the log in sequence numbers: `seq = offset + 1`.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Instant;
@@ -35,17 +46,19 @@ const ENTRY_BATCHES: usize = 2048;
 const DECODED_FACTOR: usize = 4;
 /// The most entries with batches that a request makes.
 const ENTRIES_MAX: usize = 16;
+/// The memory of a part, apart from its batches.
+const PART_MEMORY: usize = 1024;
 
 /// Returns the memory of a request with so many bytes and parts.
 pub(crate) fn memory_of_batches(bytes: usize, parts: usize) -> usize {
     let batches = (bytes / tercet_kafka::BATCH_HEAD_BYTES).min(ENTRIES_MAX * ENTRY_BATCHES);
-    bytes + parts * 1024 + batches * size_of::<ImportedBatch>()
+    bytes + parts * PART_MEMORY + batches * size_of::<ImportedBatch>()
 }
 
 /// A part of a request, as far as it is not in an entry yet.
 struct PendingPart {
     stream: Name,
-    /// Its batches lose each one that is checked.
+    /// The part as the client has sent it. Each batch that is checked is taken out of it.
     rest: v1::ImportPart,
     /// How far the entries so far take the stream.
     result: v1::ImportResult,
@@ -62,7 +75,7 @@ struct Parts {
     plain_bytes_left: usize,
 }
 
-/// The batches that have been checked for one entry.
+/// The size of the batches that have been checked for one entry.
 #[derive(Default)]
 struct ImportEntrySize {
     bytes: usize,
@@ -124,11 +137,12 @@ impl PendingPart {
         let ImportSlice { first_seq, batches, next_seq, seq_max, .. } = slice;
         assert!(next_seq <= seq_max, "a slice fits into one operation");
         self.result.next_offset = next_seq - 1;
-        // The first time shows that the copy has begun, so that the source's later deletions count
-        // as missed.
-        let begins = self.rest.offset == 0 && next_seq > self.rest.first_offset;
+        // `caught_up` is the time at which the copy was complete, so it is stored with the end of
+        // the part. It is also stored with the first records, to show that the copy has begun: the
+        // source's later deletions then count as missed.
+        let begins_copy = self.rest.offset == 0 && next_seq > self.rest.first_offset;
         let caught_up = match self.rest.caught_up {
-            Some(v1::CaughtUp { time_ms, tombstone_ms }) if self.result.complete || begins => {
+            Some(v1::CaughtUp { time_ms, tombstone_ms }) if self.result.complete || begins_copy => {
                 Some(CaughtUp { time_ms, tombstone_ms })
             }
             _ => None,
@@ -136,8 +150,8 @@ impl PendingPart {
         self.append(ImportedPart { first_seq, batches, next_seq, caught_up })
     }
 
-    /// Checks the next batch, which must not begin before `offset`. Returns it, unless it has no
-    /// wanted record.
+    /// Checks a batch, and keeps its records from `offset` on. Returns `None` if none is left. A
+    /// batch that reaches beyond the end of its part is corrupt.
     fn check(
         &self,
         batch: Bytes,
@@ -149,16 +163,16 @@ impl PendingPart {
         if fits { Ok(checked) } else { Err(ImportError::Corrupt) }
     }
 
-    /// Returns the operations that follow the trim of the source, if the stream reaches that far.
-    /// Like retention, they wait for unfinished jobs.
+    /// Returns the operations that delete the records before `first_offset`, as the source has
+    /// done, if the copy reaches that far. Like retention, they stop at a queue's unfinished job.
     fn trim(&self, catalog: &Catalog) -> Option<[Operation; 2]> {
         let first_offset = self.rest.first_offset;
         let next_seq = self.result.next_offset + 1;
         let job_seq = catalog.awaited_job(self.rest.stream_id).map_or(u64::MAX, |(_, seq)| seq);
         let trim = Action::Trim(TrimTo::Before(job_seq.min(first_offset + 1)));
-        // The source has deleted these keys, too.
+        // The trim may delete the last values of keys, because the source has deleted them, too.
         let trim = Operation { accepts_loss: true, ..Operation::new(self.stream.clone(), trim) };
-        // The empty append fails if the import is finished.
+        // This empty append fails if the import is finished, and the trim then fails with it.
         let guard =
             ImportedPart { first_seq: next_seq, batches: Vec::new(), next_seq, caught_up: None };
         (1..next_seq).contains(&first_offset).then(|| [trim, self.append(guard)])
@@ -210,6 +224,7 @@ impl Parts {
         slice: &mut ImportSlice,
         size: &mut ImportEntrySize,
     ) {
+        // The claims are what the batch's head says, unchecked.
         let (claimed_offset, claimed_next_seq, batch) = split_batch(&mut part.rest.batches);
         size.bytes += batch.len();
         size.batches += 1;
@@ -221,18 +236,24 @@ impl Parts {
         };
         self.plain_bytes_left = self.plain_bytes_left.saturating_sub(plain_bytes);
         match checked {
+            // All of its records are copied already, or deleted on the source.
             Ok(None) => slice.goes_on = self.plain_bytes_left > 0,
+            // It lies beyond what one operation may reach, so it is left to the next request.
             Ok(Some(batch)) if batch.seqs().end > slice.seq_max => {
                 slice.stop_at(batch.seqs().start);
             }
             Ok(Some(batch)) => {
                 slice.next_seq = batch.seqs().end;
-                slice.goes_on = slice.next_seq == claimed_next_seq && self.plain_bytes_left > 0;
+                // The check keeps only the beginning of a batch that spans very many offsets. The
+                // next request must then bring the rest.
+                let is_whole = slice.next_seq == claimed_next_seq;
+                slice.goes_on = is_whole && self.plain_bytes_left > 0;
                 slice.batches.push(batch);
             }
             Err(why) => {
                 part.result.refused_offset = why.offset().unwrap_or(claimed_offset);
                 part.result.refusal = why.to_string();
+                // The copy still passes over what the source has deleted.
                 slice.stop_at(slice.next_seq.max(part.rest.first_offset + 1));
             }
         }
@@ -255,6 +276,7 @@ impl Context {
         let mut answers = Vec::new();
         let held = taken.bytes();
         while !parts.waiting.is_empty() && answers.len() < ENTRIES_MAX {
+            // This is room for the decompression of one batch. It is given back after the entry.
             taken.make_room(held + parts.limits.plain_bytes_max).await;
             let input_bytes = parts.waiting.iter().map(|part| part.rest.batches.len()).sum();
             // The work may run on another thread, so it takes the parts and gives them back.
@@ -267,6 +289,7 @@ impl Context {
 
         let mut parts = Vec::from_iter(parts.done.into_iter().chain(parts.waiting));
         let trims = self.import_trims(&parts, deadline).await;
+        // Each trim has two operations, which must share an entry.
         for pairs in trims.chunks(OPERATIONS_MAX / 2) {
             answers.push(submit(pairs.concat()));
         }
@@ -279,8 +302,11 @@ impl Context {
             if !can_go_on {
                 return Err(error);
             }
-            // Some entries are in the log, of this request or of an earlier one.
-            self.node.inspect(true, deadline, |catalog| note_ends(catalog, &mut parts)).await??;
+            // Some entries are in the log, of this request or of an earlier one. So the importer
+            // gets the ends that the streams really have, and goes on from there.
+            let is_linearizable = true;
+            let correct = |catalog: &Catalog| note_ends(catalog, &mut parts);
+            self.node.inspect(is_linearizable, deadline, correct).await??;
         } else {
             for (part, bytes) in parts.iter().zip(sizes) {
                 let written = bytes - part.rest.batches.len() as u64;
@@ -316,7 +342,8 @@ impl Context {
             return Vec::new();
         }
         // Without the catalog, the trims are left to the next request.
-        let Ok(catalog) = self.node.inspect(false, deadline, Catalog::clone).await else {
+        let is_linearizable = false;
+        let Ok(catalog) = self.node.inspect(is_linearizable, deadline, Catalog::clone).await else {
             return Vec::new();
         };
         parts.iter().filter_map(|part| part.trim(&catalog)).collect()

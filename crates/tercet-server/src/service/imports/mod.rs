@@ -1,6 +1,8 @@
-//! The node's side of `tercet import`: it prepares a topic, stores offsets of groups, and opens the
-//! topic. `batches.rs` takes the records. No node dials the source, and none forwards these
-//! requests.
+//! The node's side of `tercet import`, which copies topics from another cluster, the *source*. The
+//! node prepares a topic, stores offsets of groups, and at last opens the topic for producers.
+//! `batches.rs` takes the records. No node dials the source, and none forwards these requests.
+//!
+//! Kafka's offsets count from 0, and sequence numbers from 1: `seq = offset + 1`.
 
 mod batches;
 
@@ -27,6 +29,7 @@ pub(crate) const ITEMS_MAX: usize = 1000;
 const SAME_CLUSTER: &str = "the source is this cluster itself, or was restored from the same backup: check the \
                             properties, and --node or TERCET_URL";
 
+/// Returns the operation for one step of an import.
 fn step(stream: &Name, stream_id: Option<u64>, action: ImportAction) -> Operation {
     Operation { stream_id, ..Operation::new(stream.clone(), Action::Import(Box::new(action))) }
 }
@@ -110,6 +113,7 @@ impl Context {
             return Err(of_stream(&name, invalid(why)));
         }
         let ImportedSettings { plan, refused: refused_settings } = of_import(settings);
+        // A source is named by the id of its cluster, a slash, and more.
         let origin = self.node.condition.borrow().origin;
         let is_own = origin.is_some_and(|origin| source.starts_with(&format!("{origin:032x}/")));
         let decide =
@@ -117,7 +121,8 @@ impl Context {
                 Err(_) if is_own => Err(invalid(SAME_CLUSTER)),
                 decision => decision,
             };
-        let operations = self.node.inspect(true, deadline, decide).await??;
+        let is_linearizable = true;
+        let operations = self.node.inspect(is_linearizable, deadline, decide).await??;
         let changes = !dry_run && !operations.is_empty();
         if changes {
             let what = format!("import the topic {name} from {}", quoted(&source));
@@ -126,12 +131,13 @@ impl Context {
                 // Another importer may have done the same meanwhile.
                 match done {
                     Err(error) if matches!(error.reason, Reason::Exists | Reason::Invalid) => {
-                        let left = self.node.inspect(true, deadline, decide).await??;
+                        let left = self.node.inspect(is_linearizable, deadline, decide).await??;
                         if left.is_empty() { Ok(()) } else { Err(error) }
                     }
                     done => done,
                 }
             };
+            // `operate` runs the change, and writes its audit event.
             self.node.operate(what, change).await?;
         }
         let describe = |catalog: &Catalog| {
@@ -147,6 +153,7 @@ impl Context {
                 offsets_free_bytes: Some(free_in(TableKind::Offsets)),
             }
         };
+        // After a change, the view must be linearizable to show it.
         self.node.inspect(changes, deadline, describe).await
     }
 
@@ -168,8 +175,9 @@ impl Context {
                 .map(|new| self.imported_commit(catalog, &group, new, replace))
                 .collect()
         };
-        let commits: Vec<Operation> = self.node.inspect(true, deadline, all).await??;
-        // A plan sends no offsets, to learn whether the group can get any.
+        let is_linearizable = true;
+        let commits: Vec<Operation> = self.node.inspect(is_linearizable, deadline, all).await??;
+        // An importer that only plans sends no offsets, to learn whether the group can get any.
         if commits.is_empty() {
             return Ok(());
         }

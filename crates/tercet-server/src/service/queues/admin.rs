@@ -1,5 +1,9 @@
 //! Creates, configures, resets and deletes queues. The route has checked the right to operate,
 //! which holds for all streams that the client may read.
+//!
+//! Each change is checked against a view of the catalog, and becomes one atomic request. A queue
+//! has a *cursor* in each partition: the first record that has not become a job yet. A creation and
+//! a reset set the cursors.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -32,9 +36,11 @@ impl Context {
     ) -> Result<v1::ChangeQueueResponse, ApiError> {
         let name = queue_name(queue)?;
         self.allow_group(name.as_str())?;
-        let view = self.node.view(true, deadline).await?;
+        let is_linearizable = true;
+        let view = self.node.view(is_linearizable, deadline).await?;
         let step = |action| Operation::of_queue(&name, action);
         let prefixes = rights_of(self.principal()?).prefixes;
+        // This operation fails if the queue has share consumers. With `deletes`, it deletes it.
         let require_idle = |deletes| {
             let action = Action::RequireIdle {
                 group: name.clone(),
@@ -58,15 +64,17 @@ impl Context {
                 let streams = self.find_queue(&view, &name)?.streams();
                 let cursors = self.cursors(streams, start, deadline).await?;
                 let cursors = cursors.into_iter().map(|(id, seq)| (id, Some(seq))).collect();
-                ("reset", vec![require_idle(false), step(QueueAction::Reset(cursors))])
+                let deletes = false;
+                ("reset", vec![require_idle(deletes), step(QueueAction::Reset(cursors))])
             }
             Some(Change::Delete(true)) => {
                 // Only the leader may say that it is missing, because this may repeat a deletion.
                 if view.catalog.queue(queue).is_some() {
                     self.find_queue(&view, &name)?;
                 }
+                let deletes = true;
                 // The empty change of settings fails if the name is that of a group.
-                ("delete", vec![step(QueueAction::Configure(Vec::new())), require_idle(true)])
+                ("delete", vec![step(QueueAction::Configure(Vec::new())), require_idle(deletes)])
             }
             Some(Change::Delete(false)) | None => {
                 return Err(invalid("say what to change: create, configure, reset or delete"));
@@ -110,6 +118,7 @@ impl Context {
         if changes.is_empty() {
             return Err(invalid("say which setting to change"));
         }
+        // Without a topic of its own, the settings apply to those that the client may read.
         if queue.settings().topic.is_none() {
             changes.push(self.change_of_reach(queue.stored_settings())?);
         }
@@ -154,7 +163,8 @@ impl Context {
         Ok(QueueAction::Create(changes, cursors))
     }
 
-    /// Checks that a new queue takes neither the name nor the settings of a neighbour.
+    /// Checks that a new queue takes neither the name nor the settings of a client that may read
+    /// other topics.
     fn check_name_is_free(&self, view: &CatalogView, name: &ConsumerName) -> Result<(), ApiError> {
         let prefixes = rights_of(self.principal()?).prefixes;
         let queue = view.catalog.queue(name.as_str());

@@ -1,5 +1,9 @@
-//! Writes dead letters while this node leads. A request fails if another one has done its work
-//! meanwhile, so each dead job gets one letter.
+//! Writes dead letters while this node leads. A job is *dead* when its queue gives it up, and its
+//! *dead letter* is a copy in another topic. One request appends the letters and ends their jobs.
+//! It fails if another one has done its work meanwhile, so each dead job gets one letter.
+//!
+//! The task works in *rounds*: it finds the partitions with dead jobs in the catalog, makes a
+//! request for each, and pauses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -33,7 +37,8 @@ pub(crate) async fn write_dead_letters(context: Context) {
         failed.retain(|_, at| at.elapsed() < BACKOFF);
         let resting = BTreeSet::from_iter(failed.keys().cloned());
         let find = move |catalog: &Catalog| next_round(catalog, &resting);
-        let round = context.node.scan(false, context.deadline(None), find).await;
+        let is_linearizable = false;
+        let round = context.node.scan(is_linearizable, context.deadline(None), find).await;
         for dead in round.unwrap_or_default() {
             if failed.contains_key(dead.queue()) {
                 continue;
@@ -53,7 +58,8 @@ pub(crate) async fn write_dead_letters(context: Context) {
     }
 }
 
-/// Returns the oldest dead jobs of each client, apart from those of the `resting` queues.
+/// Returns the dead jobs by partition, the oldest first, with a limit for each client that owns
+/// queues. The `resting` queues have failed a moment ago, and are left out.
 fn next_round(catalog: &Catalog, resting: &BTreeSet<ConsumerName>) -> Vec<DeadJobs> {
     let queues = catalog.queues_from(Bound::Unbounded);
     let queues = queues.filter(|queue| !resting.contains(queue.name));

@@ -1,5 +1,10 @@
-//! Queues as people see them. The catalog has the pending jobs; the ages, and counts among holes,
-//! take reads.
+//! Describes and lists queues, in two steps.
+//!
+//! 1. `QueuePage::of` copies what the catalog has: the settings and the *pending* jobs, which a
+//!    worker has got and not finished. These are stored as *runs* of consecutive jobs in one state.
+//! 2. `QueuePage::measure` reads the log for the rest: how many *new* jobs wait, which no worker
+//!    has got yet, and how old the oldest job is. A count takes a read only among *holes*, where
+//!    records were removed.
 
 use std::time::Instant;
 
@@ -27,7 +32,9 @@ pub(crate) struct QueuePage {
     queues: Vec<UnmeasuredQueue>,
     /// For each of those partitions, the record that has the age of its oldest job.
     oldest: Vec<Option<Unread>>,
+    /// Whether further queues follow this page.
     more: bool,
+    /// The log time at which the ages are measured.
     log_ms: u64,
 }
 
@@ -48,6 +55,8 @@ pub(super) fn waiting_in(queue: QueueInfo<'_>, stream: &StreamInfo) -> u64 {
     partition.waiting + stream.records_from(partition.next_seq)
 }
 
+/// Describes a partition. Its `waiting` has only the pending jobs so far: the new ones are the
+/// records from `next_seq` on.
 fn partition_message(queue: QueueInfo<'_>, stream: &StreamInfo) -> v1::QueuePartition {
     let own = queue.partition(stream.id);
     let (topic, partition) = stream.name.split();
@@ -111,8 +120,8 @@ fn message(
 }
 
 impl QueuePage {
-    /// Copies the first of these queues, at a log time. `refuses_records` says that the disks are
-    /// full.
+    /// Copies the first `limit` of these queues, at a log time, and adds their memory to `claim`.
+    /// `refuses_records` says that the disks are full.
     pub(crate) fn of<'a>(
         mut all: impl Iterator<Item = QueueInfo<'a>>,
         limit: usize,
@@ -136,7 +145,8 @@ impl QueuePage {
         Ok(Self { queues, oldest, more: all.next().is_some(), log_ms })
     }
 
-    /// Adds the new jobs and the ages.
+    /// Adds the new jobs and the ages, and sums them up for each queue. The answer has the figures
+    /// of each partition only `with_partitions`.
     pub(crate) async fn measure(
         self,
         node: &NodeHandle,
@@ -175,7 +185,8 @@ impl Context {
             let only = std::iter::once(self.find_queue(&view, name)?);
             let page = QueuePage::of(only, 1, (view.log_ms, refuses_records), &claim)?;
             drop(view);
-            Ok(page.measure(&self.node, true).await.queues.remove(0))
+            let with_partitions = true;
+            Ok(page.measure(&self.node, with_partitions).await.queues.remove(0))
         };
         self.node.reserved(deadline, describe).await
     }
@@ -194,6 +205,7 @@ impl Context {
         let prefixes = rights_of(self.principal()?).prefixes;
         let selection = &QueueSelection { prefix, after, topic, prefixes, listing };
         let list = |claim: MemoryClaim, deadline| async move {
+            // There is no ranking if the list is in the order of the names.
             let ranking = self.rank_queues(selection, linearizable, &claim, deadline).await?;
             let selection = selection.clone();
             let refuses_records = self.node.condition.borrow().refuses_records;
@@ -208,7 +220,8 @@ impl Context {
                 QueuePage::of(queues, limit, (log_ms, refuses_records), &claim)
             };
             let page = self.node.scan_with_time(linearizable, deadline, look).await??;
-            Ok(page.measure(&self.node, false).await)
+            let with_partitions = false;
+            Ok(page.measure(&self.node, with_partitions).await)
         };
         self.node.reserved(deadline, list).await
     }

@@ -1,5 +1,8 @@
-//! Runs a [`Dispatcher`] for each queue that has workers on this node: one task does its reads and
-//! its submits. The driver wakes the task when an entry touches one of the queue's partitions.
+//! Gives the jobs of queues to the workers that wait at this node. Each queue with such workers has
+//! a [`Dispatcher`], which decides but does no I/O, and one task that does that for it. The
+//! dispatcher asks for two things: to read a *window*, which is the next records of a partition,
+//! and to *acquire* jobs among them, by a submit to the leader. The driver wakes the task when an
+//! entry touches one of the queue's partitions.
 //!
 //! ```text
 //!  worker ── Wait, Finish ──► task ── polls ──► dispatcher
@@ -47,6 +50,7 @@ type WindowMemory = Option<Reservation>;
 #[derive(Debug)]
 pub(in crate::service) struct Dispatchers {
     node: NodeHandle,
+    /// The next ticket, which is the number by which a dispatcher knows a worker's wait.
     tickets: AtomicU64,
     inboxes: Mutex<BTreeMap<ConsumerName, mpsc::UnboundedSender<DispatchEvent>>>,
 }
@@ -83,8 +87,8 @@ enum DispatchEvent {
 }
 
 impl Context {
-    /// Waits for jobs of one partition, at most `until`. With a term, only this node may decide,
-    /// and only in that term.
+    /// Waits for jobs of one partition, at most `until`. A member of a Kafka group gives the `term`
+    /// in which this node leads: it gets jobs only from this node, and only in that term.
     pub(crate) async fn acquire_jobs(
         &self,
         queue: &ConsumerName,
@@ -108,7 +112,8 @@ impl Context {
             Err(error) if error.reason == Reason::NotFound => {}
             answer => return answer,
         }
-        self.node.view(true, times.deadline).await?;
+        let is_linearizable = true;
+        self.node.view(is_linearizable, times.deadline).await?;
         self.wait_for_jobs(queue, want, term, times).await
     }
 
@@ -129,17 +134,20 @@ impl Context {
 
         let finish = async {
             sleep_until(until.into()).await;
-            // A native worker hears "no job" only if that is true of all that is committed.
-            let is_native = term.is_none();
-            let index = node.view(is_native, deadline).await?.catalog.index();
+            // A worker of Tercet's own API hears "no job" only if that is true of all that is
+            // committed.
+            let is_linearizable = term.is_none();
+            let index = node.view(is_linearizable, deadline).await?.catalog.index();
             dispatchers.send(queue, DispatchEvent::Finish(ticket, index));
             sleep_until(deadline.into()).await;
             Err(timed_out())
         };
+        // The wait also ends if this node falls behind, or may no longer serve the client.
+        let is_local = false;
         tokio::select! {
             biased;
             Some(answer) = answers.recv() => answer,
-            error = self.freshness.end_of_stream(node, false) => Err(error),
+            error = self.freshness.end_of_stream(node, is_local) => Err(error),
             failure = finish => failure,
         }
     }
@@ -313,7 +321,8 @@ impl DispatchTask {
             return Ok(POLL_INTERVAL);
         }
 
-        let view = node.view(false, Mode::local().deadline).await?;
+        let is_linearizable = false;
+        let view = node.view(is_linearizable, Mode::local().deadline).await?;
         if view.catalog.queue(self.queue.as_str()).is_none() {
             return Err(no_such_queue(&self.queue));
         }
@@ -346,6 +355,8 @@ impl DispatchTask {
         Ok(())
     }
 
+    /// Forgets the workers that are gone, and begins the reads and submits that the dispatcher asks
+    /// for.
     fn begin_tasks(&mut self, view: &CatalogView) {
         let now = Instant::now();
         self.log_ms = view.log_ms;

@@ -1,5 +1,6 @@
-//! Queues, for all protocols. This file has the requests of workers that hold jobs under a lease
-//! id.
+//! Queues, for all protocols. This file has the two requests of a worker. It *acquires* jobs, which
+//! it then holds for a limited time: a *lease*, known by its lease id. And it *acknowledges* each
+//! job with a verdict: accept, release, reject, or renew the lease.
 //!
 //! ```text
 //!  acquire ─► dispatch.rs: this node's dispatcher reads records ─┐
@@ -140,7 +141,7 @@ impl Context {
         let queue = queue_name(&queue)?;
         let rights = rights_of(self.principal()?);
         self.allow_group(queue.as_str())?;
-        // Otherwise a worker with the wrong token would wait for ever, in silence.
+        // Without this check, a worker with the wrong token would wait for ever, in silence.
         let may_read_all = rights.may_read("");
         if !may_read_all {
             self.check_queue_is_visible(&queue, deadline).await?;
@@ -153,7 +154,9 @@ impl Context {
             scope: QueueScope::Prefixes(rights.prefixes.into()),
         };
         let times = WorkerTimes { until, deadline };
-        let jobs = self.acquire_within(&queue, want, None, times).await?;
+        // Only the members of Kafka's groups are bound to a term.
+        let term = None;
+        let jobs = self.acquire_within(&queue, want, term, times).await?;
         Ok((lease_id, jobs))
     }
 
@@ -163,12 +166,15 @@ impl Context {
         name: &ConsumerName,
         deadline: Instant,
     ) -> Result<(), ApiError> {
-        let local = self.node.view(false, deadline).await?;
+        let needs_barrier = false;
+        let local = self.node.view(needs_barrier, deadline).await?;
         if self.find_queue(&local, name).is_ok() {
             return Ok(());
         }
         drop(local);
-        let current = self.node.view(true, deadline).await?;
+        // This node may not have applied the creation of the queue yet.
+        let needs_barrier = true;
+        let current = self.node.view(needs_barrier, deadline).await?;
         self.find_queue(&current, name)?;
         Ok(())
     }

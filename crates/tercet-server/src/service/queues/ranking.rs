@@ -1,5 +1,6 @@
-//! Selects the queues of a list, and orders them. Only the few that an answer has are described in
-//! full.
+//! Selects the queues of a list, and orders them: by their waiting jobs, their dead jobs, or the
+//! age of their oldest job. That takes only these figures of each queue. Just the few that an
+//! answer has are described in full.
 
 use std::cmp::Reverse;
 use std::ops::{Bound, Range};
@@ -20,11 +21,15 @@ const RANKED_MEMORY: usize = 192;
 /// The queues that a list has.
 #[derive(Clone)]
 pub(super) struct QueueSelection {
+    /// The beginning of their names.
     pub(super) prefix: String,
+    /// If set, only the queues whose names follow this one.
     pub(super) after: Option<String>,
+    /// If set, only the queues of this topic.
     pub(super) topic: Option<String>,
     /// The prefixes of the topics that the client may read.
     pub(super) prefixes: Vec<String>,
+    /// A further filter on their names, and their order.
     pub(super) listing: Listing,
 }
 

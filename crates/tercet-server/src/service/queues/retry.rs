@@ -1,5 +1,6 @@
-//! Retries dead letters for an operator. [`Retry`] has the rules, and this file does its reads and
-//! its submit.
+//! Retries dead letters for an operator. A *dead letter* is the copy of a job that its queue has
+//! given up, and a retry makes that job wait for a worker again. [`Retry`] has the rules, and this
+//! file does its reads and its submit.
 
 use std::time::Instant;
 
@@ -30,7 +31,8 @@ impl Context {
     ) -> Result<v1::RetryDeadLettersResponse, ApiError> {
         let name = queue_name(&request.queue)?;
         self.allow_group(name.as_str())?;
-        let view = self.node.view(true, deadline).await?;
+        let is_linearizable = true;
+        let view = self.node.view(is_linearizable, deadline).await?;
         let queue = self.find_queue(&view, &name)?;
         let mut retry = Retry::begin(&view.catalog, queue, request.end_seq).map_err(refusal)?;
         drop(view);

@@ -5,12 +5,15 @@
 //!   seq   1 2 3 4 5 6 7 8
 //!         └───┘ └───┘ └─┘ ▲ the end: a read stops here, and a follower waits
 //! ```
-//! The first page fixes the stream's id and the log's generation, so that no later page has other
-//! records under the same numbers. A follower takes its pages from the [fan-out](super::fanout) if
-//! it can.
+//! A *follower* is a reader that goes on as records arrive. It takes its pages from the
+//! [fan-out](super::fanout), which reads each once for all followers, if it can.
 //!
-//! A client's cursor passes no gap in silence. It fails if compaction removes a tombstone ahead of
-//! it, and a linearizable read [waits](super::held_back) for a transaction that would end it early.
+//! The first page fixes the stream's id and the log's generation, which a recovery or a restore
+//! changes. So no later page has other records under the same numbers.
+//!
+//! A client's cursor misses nothing in silence. It fails if compaction removes a tombstone ahead of
+//! it. And a read of committed records ends at the *stable end*, where the oldest open transaction
+//! begins, so a linearizable read [waits](super::held_back) for a transaction that would cut it.
 //!
 //! This file has the place and how it moves. [`mod@fetch`] gets a page and its memory, [`follow`]
 //! waits at the end of a stream, and [`pages`] makes one answer of many pages.
@@ -111,15 +114,16 @@ pub(crate) struct Cursor {
     ends: Option<Ends>,
     /// The number before which the read ends, or `u64::MAX` if it has no end.
     until: u64,
-    /// If the client cannot go on across holes: what it has to do.
+    /// If the client cannot go on across holes, which are sequence numbers without a record: the
+    /// advice that its error gives.
     without_holes: Option<&'static str>,
     /// Whether the records go to the client. They count as read by it, and it must get every
     /// tombstone.
     is_of_client: bool,
     /// Whether the client has named the whole topic.
     is_for_topic: bool,
-    /// The highest `purged_seq` that the reader has seen; `None` before the first page of a new
-    /// reader.
+    /// The highest `purged_seq` that the reader has seen, which says how far compaction has removed
+    /// tombstones. It is `None` before the first page of a new reader.
     purged_seq: Option<u64>,
     /// Set if the reader shares pages with other followers.
     subscription: Option<Arc<Subscription>>,
@@ -245,7 +249,7 @@ impl Cursor {
         self.open_page(mode).await.map(drop)
     }
 
-    /// Does the same, and returns a page that has only the bounds.
+    /// Does the same, and returns a page without records, which has the ends of the stream.
     pub(crate) async fn open_page(&mut self, mode: Mode) -> Result<Page, ApiError> {
         let page = fetch(&self.node, &Range { limit: 0, ..self.range() }, mode, 0).await?;
         let start = self.range.start;
@@ -257,27 +261,34 @@ impl Cursor {
         Ok(page.empty())
     }
 
-    /// Opens a linearizable read of one page, and waits for the transactions that would cut that
-    /// page short. Returns the number after all records that were acknowledged before the call.
+    /// Prepares a linearizable read of one page, which the caller then makes. Returns the number
+    /// after all records that were acknowledged before the call.
+    ///
+    /// An open transaction may hide some of those records. If the page would have any of them, this
+    /// waits for the transaction. To find that out, it reads the page on trial.
     pub(crate) async fn open_whole(&mut self, mode: Mode) -> Result<u64, ApiError> {
         let start = self.range.start;
         let ends = self.open_page(mode).await?.ends;
         let end_seq = ends.next_seq();
-        if ends.stable_seq() == end_seq {
+        let has_open_transaction = ends.stable_seq() != end_seq;
+        if !has_open_transaction {
             return Ok(end_seq);
         }
-        // A start that counts from the end may move with it.
+        // The opening may have turned the start into a number. That is undone, because a start that
+        // counts from the end moves when the transaction ends.
         self.range.start = start;
-        let page = fetch(&self.node, &self.range(), Mode::local(), 0).await?;
-        let is_full = page.resume_seq < page.end_seq();
-        let room = if is_full {
+        let trial = fetch(&self.node, &self.range(), Mode::local(), 0).await?;
+        // A page that ends before the stable end has reached its own limits.
+        let is_full = trial.resume_seq < trial.end_seq();
+        let missing_records = if is_full {
             0
         } else {
-            self.range.limit.saturating_sub(PageContents::of(&page).count)
+            self.range.limit.saturating_sub(PageContents::of(&trial).count)
         };
-        let is_held_back = is_held_back(start, &page, room, end_seq);
-        drop(page);
-        if is_held_back {
+        let must_wait = is_held_back(start, &trial, missing_records, end_seq);
+        // The page must not hold its memory during the wait.
+        drop(trial);
+        if must_wait {
             self.node.await_stable(&self.range.source, end_seq, mode.deadline).await?;
         }
         Ok(end_seq)
@@ -415,9 +426,11 @@ fn is_held_back(start: Start, page: &Page, wanted: u64, end_seq: u64) -> bool {
     if stable_seq >= end_seq || page.resume_seq >= end_seq {
         return false;
     }
+    // The last records are others once the hidden ones appear.
     if let Start::Last(count) = start {
         return count > 0;
     }
+    // Among holes, it is not known how far the wanted records reach.
     let has_holes_ahead = page.resume_seq < page.holes_seq();
     wanted > 0 && (has_holes_ahead || page.resume_seq.saturating_add(wanted) > stable_seq)
 }

@@ -1,5 +1,5 @@
-//! Lets the followers of a stream share its latest pages. Each is read once, and encoded once per
-//! format.
+//! Lets the *followers* of a stream, which read its records as they arrive, share its latest pages.
+//! Each page is read once, and encoded once per format. The followers that can share are a *feed*.
 //!
 //! ```text
 //!   1 2 3 │ 4 5 6 │ 7 8 9 │ 10      two pages are kept: 4 to 6, and 7 to 9
@@ -95,7 +95,7 @@ struct SharedPage {
     encodings: Mutex<Vec<(&'static str, Bytes)>>,
 }
 
-/// A follower of a stream. Pages go with the last one.
+/// A follower of a stream. The pages of its feed are dropped with the last one.
 #[derive(Debug)]
 pub(crate) struct Subscription {
     fanout: Arc<Fanout>,
@@ -220,6 +220,7 @@ impl Subscription {
         format: PageFormat,
     ) -> Option<Encoded> {
         let Start::Seq(seq) = range.start else { return None };
+        // `reads` counts the reads that this call has waited for.
         for reads in 0..=READS_MAX {
             // A kept page may have outlived its stream or its records.
             let is_stream_gone = bounds.changes.has_changed().is_err();

@@ -5,8 +5,9 @@
 //!             ▲       ▲
 //!          stable    next
 //! ```
-//! An answer that ended at 3 would be stale. So the read notes `next` at its barrier, and waits
-//! until the stable end is there. Transactions that begin meanwhile lie behind that, so a busy
+//! Readers see only what lies before the *stable end*, where the oldest open transaction begins.
+//! But an answer that ended at 3 would be stale. So the read notes `next` at its barrier, and waits
+//! until the stable end is there. Transactions that begin meanwhile lie after that, so a busy
 //! producer cannot keep it waiting.
 
 use std::time::{Duration, Instant};
@@ -54,6 +55,7 @@ impl NodeHandle {
                     tokio::time::sleep(LEAST_TIME).await;
                 }
             };
+            // The first branch completes if this node may no longer serve the reader.
             tokio::select! {
                 error = self.until(Self::check_reader) => return Err(error),
                 _ = tokio::time::timeout_at(give_up_at.into(), stable) => {}

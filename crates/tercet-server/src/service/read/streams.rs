@@ -1,5 +1,6 @@
-//! Describes and lists streams. The driver finds them in the catalog; this file checks the client's
-//! rights, cuts the list to a page, and adds the counts and the idle times.
+//! Describes and lists streams. A [`Query`] finds them in a view of the catalog. This file checks
+//! the client's rights, cuts the list to a page, and adds the numbers of records and the times for
+//! which consumers have been idle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -40,8 +41,8 @@ impl Context {
         self.list(request, None, deadline).await
     }
 
-    /// Lists streams. With a listing of `topics`, each first partition is followed by the further
-    /// ones, which do not count.
+    /// Lists streams. With `topics`, it lists whole topics: each partition 0 is followed by the
+    /// further partitions, which do not count towards the limit.
     pub(crate) async fn list(
         &self,
         request: v1::ListStreamsRequest,
@@ -88,7 +89,8 @@ impl Context {
     ) -> Result<(), ApiError> {
         let listed = streams.iter().flat_map(|stream| &stream.consumers);
         let names: BTreeSet<String> = listed.map(|consumer| consumer.name.clone()).collect();
-        let times = self.node.scan_with_time(false, deadline, move |catalog, log_ms| {
+        let linearizable = false;
+        let times = self.node.scan_with_time(linearizable, deadline, move |catalog, log_ms| {
             let idle = |name| match catalog.consumer(name) {
                 Some(consumer) => consumer.idle_at(log_ms),
                 // A consumer that has gone since the list was made is not idle any more.

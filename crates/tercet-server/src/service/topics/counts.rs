@@ -1,7 +1,8 @@
 //! Counts the records of streams, and the lag of their consumers.
 //!
-//! The catalog knows how many records a compaction has kept, but not where its holes are. So a
-//! position among them takes a read of one batch, which says how many records follow.
+//! A compaction leaves *holes*: sequence numbers without a record. The catalog knows how many
+//! records it has kept, but not where the holes are. So a position among them takes a read of one
+//! batch, which says how many records follow.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -43,6 +44,7 @@ impl<'a> Counter<'a> {
         &mut self,
         mut streams: Vec<StreamInfo>,
     ) -> Vec<v1::StreamInfo> {
+        // Only the first `count` streams have room for their consumers.
         let (_, count) = described_memory(&streams);
         if let Some(StreamInfo { name, .. }) = streams.get(count) {
             warn(format!(
@@ -91,7 +93,7 @@ impl<'a> Counter<'a> {
         }
     }
 
-    /// Returns how many records a reader at `seq` has before it, or an upper bound if the read
+    /// Returns how many records a reader at `seq` has still to read, or an upper bound if the read
     /// fails.
     pub(crate) async fn records_from(&mut self, info: &StreamInfo, seq: u64) -> u64 {
         let bound = info.records_from(seq);
@@ -107,6 +109,7 @@ impl<'a> Counter<'a> {
             self.known.insert(place, count);
         }
         match self.known.get(&place) {
+            // The records before the beginning of the stream are deleted, but still count as lag.
             Some(count) => bound.min(from - seq + count),
             None => bound,
         }

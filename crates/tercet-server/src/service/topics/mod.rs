@@ -1,4 +1,5 @@
-//! Topics. A topic is a stream with its further partitions: `orders`, `orders:1`, `orders:2`.
+//! Lists, describes and creates topics. A topic is a stream with its further partitions: `orders`,
+//! `orders:1`, `orders:2`. The catalog has only the streams, so this file joins them to topics.
 
 pub(crate) mod counts;
 pub(crate) mod settings;

@@ -16,6 +16,7 @@ const AUDITED_OFFSETS_MAX: usize = 8;
 impl Context {
     /// Returns the words for each operation that is audited.
     pub(super) fn audit_texts(&self, operations: &[Operation]) -> Vec<String> {
+        // A change of a group may have very many offsets, so only the first ones are named.
         if let [Operation { action: Action::RequireIdle { .. }, .. }, offsets @ ..] = operations {
             let named = operations.iter().take(1 + AUDITED_OFFSETS_MAX);
             let mut texts = Vec::from_iter(named.filter_map(audit_text));

@@ -1,8 +1,12 @@
-//! Admits a write. Its memory is reserved at each step, before it is taken:
+//! Admits a write within the node's budget of memory. At each step, the memory is reserved before
+//! it is taken:
 //!
-//! ```text
-//!  announced ─admit─► arrived ─prepare─► decoded ─submit─► committed, and released
-//! ```
+//! 1. The client announces the length of its request. `Context::admit` reserves that.
+//! 2. The bytes arrive. The protocol makes room to decode them, with `Reservation::prepare`.
+//! 3. `Context::submit` checks the decoded request against the limits, and carries it out. The
+//!    memory is released when it is committed.
+//!
+//! The file also has the checks that all protocols share: deadlines, keys and enums.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,7 +27,8 @@ use crate::service::cluster::clients::{Flow, appends_in};
 use crate::service::turns::Turns;
 use crate::service::{Context, NodeHandle};
 
-/// The most requests over HTTP/2 that wait to arrive. Each has up to a window of bytes in memory.
+/// The most requests over HTTP/2 that wait for memory. Each has up to a window of HTTP/2's flow
+/// control in memory meanwhile.
 const WAITING_STREAMS_MAX: usize = 64;
 /// Longer input is not decompressed on a thread that serves clients.
 const INLINE_BYTES_MAX: usize = 256 << 10;
@@ -32,6 +37,7 @@ const INLINE_BYTES_MAX: usize = 256 << 10;
 #[derive(Debug)]
 pub(crate) struct Intake {
     pub(crate) limits: Limits,
+    /// A permit for each request over HTTP/2 that waits for memory.
     waiting_streams: Semaphore,
 }
 
@@ -150,7 +156,7 @@ pub(crate) async fn run_decompression<T: Send + 'static>(
     }
 }
 
-/// Returns the name of a request with this key.
+/// Returns the name of a request with this idempotency key, by which a repetition is recognised.
 ///
 /// # Errors
 /// `INVALID` if the key is empty or too long.

@@ -1,6 +1,9 @@
 //! Requests about streams, in any protocol. A request is a list of operations that happen together
 //! or not at all, such as "append to `orders`, and move the consumer `billing` to 7". Each is
 //! checked against the rights.
+//!
+//! `Context::propose` is the way of each such request. A *plain* one only appends values to the
+//! stream `default`, or trims that. It has a shorter encoding, which every leader understands.
 
 use std::time::Instant;
 
@@ -106,8 +109,8 @@ impl Context {
         Ok(())
     }
 
-    /// Submits a request. If the leader must know where the keys of its tombstones are, finds them
-    /// and asks again.
+    /// Submits a request. A tombstone for a whole topic must go to the partition that has its key.
+    /// If the leader refuses with `PARTITIONED`, this finds those partitions and asks again.
     async fn submit_routed(
         &self,
         submission: Submission,

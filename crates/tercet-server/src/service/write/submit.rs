@@ -4,6 +4,10 @@
 //! An attempt with an unknown outcome may be repeated, because every attempt has the same request
 //! name, and the log recognises it. But once the outcome of one attempt is unknown, a later refusal
 //! does not prove that nothing was appended. The result is then unknown, too.
+//!
+//! The three loops, from the outside: `run` gives the request a name if it has none, `run_named`
+//! also waits for every member if the client wants that, and `repeat` makes the attempts. A name is
+//! a client's key, or a number in a *session*, which the log remembers.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -40,8 +44,11 @@ pub(crate) async fn run(
     begun: Instant,
     taken: &mut Option<Reservation>,
 ) -> Result<Submitted, ApiError> {
-    if submit.request.name != RequestName::None || submit.request.operations().is_empty() {
-        return run_named(node, &mut submit, begun, taken, &mut false).await;
+    let needs_name =
+        submit.request.name == RequestName::None && !submit.request.operations().is_empty();
+    if !needs_name {
+        let mut maybe_appended = false;
+        return run_named(node, &mut submit, begun, taken, &mut maybe_appended).await;
     }
     // Requests that wait for every member have sessions of their own.
     let sessions = &node.sessions()[usize::from(submit.request.wait_all)];
@@ -51,7 +58,9 @@ pub(crate) async fn run(
             // Full disks may refuse a session, and still take a deletion.
             Err(error) if error.reason == Reason::DiskFull => {
                 submit.request.name = random_name();
-                return Box::pin(run_named(node, &mut submit, begun, taken, &mut false)).await;
+                let mut maybe_appended = false;
+                return Box::pin(run_named(node, &mut submit, begun, taken, &mut maybe_appended))
+                    .await;
             }
             numbered => numbered?,
         };
@@ -91,7 +100,8 @@ async fn run_named(
     let committed = repeat(node, submit, begun, maybe_appended).await;
     submit.request.wait_all = wait_all;
     let committed = committed?;
-    // Committed records are not in flight any more, even if the client waits for every member.
+    // Committed records are not in flight any more, even if the client waits for every member. So
+    // they are freed, and the second round only recalls the request by its name.
     if !submit.request.operations().is_empty() {
         submit.request.command = replica::Command::Recall;
     }
@@ -156,7 +166,8 @@ impl InFlight {
 pub(crate) async fn open_session(node: &NodeHandle, deadline: Instant) -> Result<u128, ApiError> {
     let nonce = random_u64();
     let submit = Submission::new(Request::new(replica::Command::OpenSession { nonce }), deadline);
-    match repeat(node, &submit, Instant::now(), &mut false).await {
+    let mut maybe_appended = false;
+    match repeat(node, &submit, Instant::now(), &mut maybe_appended).await {
         Ok(done) => Ok(session_id(nonce, done.index)),
         // The session may have been opened, but no record was submitted.
         Err(error) => Err(error.with_outcome(Outcome::NotAppended)),
@@ -186,8 +197,10 @@ pub(crate) async fn trim(
     // With a number, the trim can be repeated without a name, and leaders of all releases
     // understand it.
     let trim = Operation { accepts_loss, ..Operation::trim_default(before) };
-    let submit = Submission::of([trim], RequestName::None, deadline).with(false, never_forward);
-    match repeat(node, &submit, Instant::now(), &mut false).await {
+    let wait_all = false;
+    let submit = Submission::of([trim], RequestName::None, deadline).with(wait_all, never_forward);
+    let mut maybe_appended = false;
+    match repeat(node, &submit, Instant::now(), &mut maybe_appended).await {
         Err(mut error) if error.reason == Reason::Conflict => {
             error.reason = Reason::Future;
             Err(error)

@@ -1,12 +1,18 @@
-//! Finds the partitions in which the key of a tombstone is alive.
+//! Finds the partitions to which a tombstone must go. A *tombstone* is a record without a value. It
+//! deletes its key, but only in the partition that it is appended to. If a client sends one to a
+//! whole topic, `with_live_keys` tells the leader in which partitions the key has a value.
 //!
-//! A key is not always in its own partition: librdkafka has another hash, a client can choose a
-//! partition, and a topic can grow. A tombstone in every partition would not do. A reader of the
-//! whole topic could meet one after a later value of the key, and drop that.
+//! A key's *own* partition is the one that Tercet's hash gives. The key is not always there:
+//! librdkafka has another hash, a client can choose a partition, and a topic can grow. A tombstone
+//! in every partition would not do. A reader of the whole topic could meet one after a later value
+//! of the key, and drop that value.
 //!
-//! There is no index of keys. So a node reads each partition once, and remembers by which rules its
-//! keys came there. Only a partition that could hold the key by those rules is searched. In a topic
-//! that one kind of client has written, none is.
+//! There is no index of keys, so a node takes two steps:
+//!
+//! 1. It *examines* each partition once, and remembers its `Placement`: by which rules its keys
+//!    came there. Later requests examine only the new records.
+//! 2. It *searches* for the key only in those partitions that could hold it by their rules. In a
+//!    topic that one kind of client has written, it has to search none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -22,7 +28,8 @@ use tercet_streams::{
 use crate::command::{Page, ReadSource, of_stream};
 use crate::service::{Cursor, Mode, NodeHandle};
 
-/// The most places of keys in a request. It must fit into one message to the leader.
+/// The most pairs of a tombstone and a partition in a request, which must fit into one message to
+/// the leader.
 const LIVE_KEYS_MAX: usize = 100_000;
 
 /// By which rules the values in a partition came there.
@@ -36,7 +43,7 @@ struct Placement {
     by_own_hash: bool,
     /// Whether a key is here by librdkafka's hash alone.
     by_librdkafka: bool,
-    /// Whether a key is here by neither.
+    /// Whether a key is here by neither hash: its client chose the partition, or the topic grew.
     by_choice: bool,
 }
 
@@ -59,7 +66,8 @@ impl Placement {
         }
     }
 
-    /// Returns false only if no value of this key has been noted.
+    /// Returns whether the partition with this number may have a value of a key. It cannot if no
+    /// key has come there by the rule that this one would need.
     fn may_hold(&self, number: u32, key: &[u8]) -> bool {
         match self.hashed_by(number, key) {
             HashedBy::Both => true,
@@ -125,7 +133,8 @@ pub(super) fn may_need_search(operation: &Operation) -> bool {
     operation.reach == Reach::Topic && operation.records().iter().any(NewRecord::is_tombstone)
 }
 
-/// Returns the same operations, with the places of the keys that they delete.
+/// Returns the same operations. Each append of tombstones to a whole topic now lists the partitions
+/// in which their keys may have a value. A key that it does not list is only in its own partition.
 pub(super) async fn with_live_keys(
     node: &NodeHandle,
     operations: &[Operation],
@@ -180,7 +189,8 @@ async fn search(
     let tombstones = append.records().iter().filter(|record| record.is_tombstone());
     let keys: BTreeSet<Bytes> = tombstones.filter_map(|record| record.key.clone()).collect();
     let mut places = find_places(node, &partitions, &keys).await?;
-    for (key, number) in values_by_hand(earlier, &append.stream) {
+    // The values that the same request appends are not in the log yet.
+    for (key, number) in values_in_named_partitions(earlier, &append.stream) {
         if keys.contains(key) {
             let own = partition_of(key, count_of(&partitions));
             places.entry(key.clone()).or_default().extend([number, own]);
@@ -199,34 +209,37 @@ async fn search(
     Ok(live_keys)
 }
 
-/// Returns the key of each value that these operations put into a named partition of a topic, with
-/// its number.
-fn values_by_hand<'a>(
+/// Returns the key and the partition's number for each value that these operations put into a
+/// partition of `topic` that their client has named.
+fn values_in_named_partitions<'a>(
     operations: &'a [Operation],
     topic: &Name,
 ) -> impl Iterator<Item = (&'a Bytes, u32)> {
-    let is_by_hand = |append: &&Operation| {
+    let names_partition = |append: &&Operation| {
         let (its_topic, _) = append.stream.split();
         append.reach == Reach::Stream && its_topic == topic.as_str()
     };
-    operations.iter().filter(is_by_hand).flat_map(|append| {
+    operations.iter().filter(names_partition).flat_map(|append| {
         let (_, number) = append.stream.split();
         let values = append.records().iter().filter(|record| record.value.is_some());
         values.filter_map(move |record| Some((record.key.as_ref()?, number)))
     })
 }
 
+/// Returns how many partitions the topic has. The list is empty for a topic that has only one.
 fn count_of(partitions: &[SearchedPartition]) -> u32 {
     partitions.first().map_or(1, |first| first.placement.partitions)
 }
 
-/// Returns the partitions of the append's topic, or none if it has only one.
+/// Examines all partitions of the append's topic, and returns them. It returns none if the topic
+/// has only one, because each key is then in its own partition.
 async fn examine_topic(
     node: &NodeHandle,
     append: &Operation,
     deadline: Instant,
 ) -> Result<Vec<SearchedPartition>, ApiError> {
-    let view = node.view(true, deadline).await?;
+    let is_linearizable = true;
+    let view = node.view(is_linearizable, deadline).await?;
     node.placements.tidy(&view.catalog, node.present_generation());
     let streams = view.catalog.partitions_of(append.stream.as_str());
     drop(view);
@@ -243,8 +256,8 @@ async fn examine_topic(
     Ok(partitions)
 }
 
-/// Reads what is new in a partition. Each page is noted, so a request that runs out of time helps
-/// the next.
+/// Brings the placement of a partition up to date, by reading its new records. The placement is
+/// stored after each page, so a request that runs out of time helps the next.
 async fn examine(
     node: &NodeHandle,
     stream: &StreamInfo,
@@ -257,6 +270,7 @@ async fn examine(
         if placement.next_seq >= end_seq {
             return Ok(placement);
         }
+        // A node reads for one search at a time, and its clients take turns.
         let _turn = node.searches.take(&node.client).await;
         // Another request may have gone on meanwhile.
         let mut placement = node.placements.get(stream.id, partitions);
@@ -275,10 +289,9 @@ async fn examine(
     }
 }
 
-/// Returns the partitions of each key that is, or may be, outside of its own one.
+/// Returns the numbers of the partitions for each key that is, or may be, outside of its own one.
 ///
-/// A key's own partition is that of Tercet's hash. It is never read, but added if it may hold the
-/// key.
+/// A key's own partition is never searched. It joins the others if it may hold the key.
 async fn find_places(
     node: &NodeHandle,
     partitions: &[SearchedPartition],
@@ -287,23 +300,24 @@ async fn find_places(
     let mut places = BTreeMap::<Bytes, BTreeSet<u32>>::new();
     let count = count_of(partitions);
     let own_partition = |key: &[u8]| &partitions[partition_of(key, count) as usize];
-    let has_choices = partitions.iter().any(|partition| partition.placement.by_choice);
+    let any_by_choice = partitions.iter().any(|partition| partition.placement.by_choice);
 
     for SearchedPartition { number, stream, placement } in partitions {
-        let mut wanted = BTreeSet::new();
+        let mut to_search = BTreeSet::new();
         for key in keys.iter().filter(|key| placement.may_hold(*number, key)) {
             let own = own_partition(key);
             if own.number == *number {
                 continue;
             }
-            if has_choices || own.placement.may_hold(own.number, key) {
-                wanted.insert(key.clone());
+            let may_be_elsewhere = any_by_choice || own.placement.may_hold(own.number, key);
+            if may_be_elsewhere {
+                to_search.insert(key.clone());
             } else {
-                // It can be nowhere else.
+                // No other partition can hold the key, so its tombstone goes here without a search.
                 places.insert(key.clone(), BTreeSet::from([*number]));
             }
         }
-        for key in alive_in(node, stream, &wanted).await? {
+        for key in alive_in(node, stream, &to_search).await? {
             places.entry(key).or_default().insert(*number);
         }
         // The checks of many keys in many partitions must not hold up the other clients.
@@ -346,6 +360,7 @@ async fn alive_in(
             }
         }
         next_seq = page.resume_seq;
+        // Compaction may have replaced a record before the end by one after it.
         stable_seq = stable_seq.max(page.compacted_seq);
     }
     Ok(alive)

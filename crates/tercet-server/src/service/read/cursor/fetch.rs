@@ -13,7 +13,7 @@ use crate::command::{DriverCommand, Page, Pages, Range, ReadAnswer, ReadReply, S
 use crate::service::handle::LEAST_TIME;
 use crate::service::{NodeHandle, Subscription};
 
-/// Waits for memory, unless the reader holds other pages.
+/// Waits for memory. It fails at once for a read ahead, whose reader holds other pages.
 async fn reserve(node: &NodeHandle, bytes: usize, mode: Mode) -> Result<Reservation, ApiError> {
     if mode.is_ahead {
         return Err(budget::no_room());
@@ -22,7 +22,8 @@ async fn reserve(node: &NodeHandle, bytes: usize, mode: Mode) -> Result<Reservat
     Box::pin(budget::within(Some(timeout), node.budget.reserve(bytes))).await
 }
 
-/// Returns the page that all followers get, or `None` if this one must read by itself.
+/// Returns the page that the fan-out has read once for all followers of a stream, or `None` if this
+/// follower must read by itself.
 pub(crate) async fn shared_page(
     node: &NodeHandle,
     (subscription, bounds): (&Subscription, &StreamBounds),

@@ -21,8 +21,8 @@ use crate::service::{Context, NodeHandle};
 const PARTITIONS_POLL: Duration = Duration::from_secs(2);
 
 impl Cursor {
-    /// Lets the reader [wait](Self::wait), after its first page. A local one goes on while the node
-    /// is behind.
+    /// Lets the reader [wait](Self::wait), after its first page. It sets `ended`, which gives the
+    /// error with which the reader must stop. A local reader goes on while the node is behind.
     pub(crate) fn watch(&mut self, context: &Context, is_local: bool) {
         let mut ended = context.freshness.end_of_stream(&self.node, is_local).boxed();
         if self.is_for_topic {
@@ -104,7 +104,9 @@ async fn await_partitions(node: NodeHandle, topic: Name) -> ApiError {
     loop {
         tokio::time::sleep(PARTITIONS_POLL).await;
         let check = |catalog: &Catalog| require_one_partition(catalog, &topic);
-        if let Ok(Err(refusal)) = node.inspect(false, Mode::local().deadline, check).await {
+        let is_linearizable = false;
+        if let Ok(Err(refusal)) = node.inspect(is_linearizable, Mode::local().deadline, check).await
+        {
             return refusal;
         }
     }

@@ -31,12 +31,14 @@ impl Cursor {
     ) -> Result<(Page, impl Stream<Item = Result<Bytes, ApiError>> + use<>), ApiError> {
         self.range.up_to_damage = true;
         let first = if mode.is_linearizable && !follows {
+            // This waits for the open transactions that would hide acknowledged records.
             self.read_first_of_whole(mode).await?
         } else {
             self.read(mode).await?
         };
         if follows {
-            self.follow(context, !mode.is_linearizable);
+            let is_local = !mode.is_linearizable;
+            self.follow(context, is_local);
         } else {
             self.check_start()?;
             self.until = first.end_seq();

@@ -1,15 +1,21 @@
-//! Searches a topic for a key or a text. There is no index: each request makes one bounded step,
-//! and its answer has the [`SearchProgress`] from which any node makes the next.
+//! Searches a topic for a key or a text, the newest records first. There is no index: each request
+//! makes one *step*, of bounded time and size, and its answer has the [`SearchProgress`] from which
+//! any node makes the next.
 //!
-//! The log is read only forwards. So a partition is searched in windows, from its end to its
-//! beginning:
+//! The partitions are searched one after the other. A *round* goes once through the sequence
+//! numbers `floor..ceiling` of a partition, from the end. The log is read only forwards, so the
+//! round goes back by *windows*: short ranges, each of which is read forwards, in pages.
 //!
 //! ```text
-//!  floor                     before            ceiling
-//!    ├──── left ────┼─ window ─┼──── searched ────┤ appended since ─►
+//!  floor                      before            ceiling
+//!    ├─ not yet ─┼─ next window ─┼──── searched ────┤ appended since ─►
 //! ```
-//! Meanwhile a compaction or a trim may remove a match that is left, after a newer one was
-//! appended. So if a partition may have lost one, a further round searches its new records.
+//! A window that was little work is followed by one of twice the size. One that is too much work is
+//! given up, and a smaller one is tried.
+//!
+//! During a round, a compaction or a trim may remove a match that is not yet found, after a newer
+//! one was appended. The search would then find neither. So if a partition may have lost a match, a
+//! further round searches its new records.
 
 mod escapes;
 mod matcher;
@@ -38,6 +44,7 @@ use crate::service::{Context, Cursor, Mode, NodeHandle};
 const STEP_TIME: Duration = Duration::from_millis(100);
 /// The most records of a page. A window has a few pages, so that little is read beyond its end.
 const PAGE_RECORDS: u64 = 4096;
+/// The same for their bytes.
 const PAGE_BYTES: u64 = 512 << 10;
 /// A window that needs more is given up for a smaller one. One that needs over a quarter of it does
 /// not grow.
@@ -48,6 +55,11 @@ const WINDOW_FIRST: u64 = 256;
 const MATCHES_DEFAULT: usize = 100;
 /// A step ends when its matches have so many bytes.
 const MATCHES_BYTES: usize = 1 << 20;
+/// The memory of a match in an answer, apart from its record.
+const MATCH_MEMORY: usize = 1024;
+/// The memory for each byte of that record. JSON needs up to six bytes for one, and has a document
+/// twice.
+const MEMORY_PER_BYTE: usize = 8;
 
 /// The work for a window. Pages alone would not bound it: some bytes take far longer to match than
 /// others.
@@ -64,12 +76,13 @@ impl Effort {
         self.pages >= limit.pages || self.matching > limit.matching
     }
 
+    /// Returns whether this is at most a quarter of the limit.
     fn is_far_below(self, limit: Self) -> bool {
         4 * self.pages <= limit.pages && 4 * self.matching <= limit.matching
     }
 }
 
-/// How much more an answer takes.
+/// How many more matches an answer takes, and how many more bytes of them.
 #[derive(Clone, Copy, Debug)]
 struct MatchRoom {
     count: usize,
@@ -83,8 +96,11 @@ pub(crate) struct StepResult {
     pub(crate) matches: Vec<(Name, StreamRecord)>,
     /// `None` if the search is finished.
     pub(crate) cursor: Option<String>,
+    /// How many sequence numbers all steps so far have covered.
     pub(crate) searched: u64,
+    /// These, and those that are still to search.
     pub(crate) total: u64,
+    /// How many records a local search has left out because an open transaction hides them.
     pub(crate) held_back: u64,
 }
 
@@ -102,8 +118,8 @@ impl Context {
             return Err(invalid("a sequence number is a place in one partition: name that"));
         }
         let progress = SearchProgress::parse(&request.cursor)?;
-        // The barrier comes before the turn, so that a search that waits for a leader holds up no
-        // other.
+        // The read barrier comes before the wait for this client's turn to search. So a search that
+        // waits for a leader holds up no other.
         let is_linearizable = is_linearizable(request.consistency)?;
         let bounds = request.from_seq.unwrap_or(0)..request.before_seq.unwrap_or(u64::MAX);
         let index = self.node.inspect(is_linearizable, deadline, Catalog::index).await?;
@@ -111,7 +127,8 @@ impl Context {
             self.await_transactions(&topic, request.partition, &bounds, deadline).await?;
         }
 
-        // Searches take one core at most, and the matches of only one are outside of the budget.
+        // A node runs one step at a time. So searches take one core at most, and only one of them
+        // holds matches for which no memory is reserved yet.
         let turn = self.node.searches.take(&self.node.client);
         let Ok(_turn) = tokio::time::timeout_at(deadline.into(), turn).await else {
             return Err(ApiError::new(
@@ -160,7 +177,8 @@ impl Context {
         topic: &Name,
         index: u64,
     ) -> Result<Vec<StreamInfo>, ApiError> {
-        let view = self.node.view(false, self.deadline(None)).await?;
+        let is_linearizable = false;
+        let view = self.node.view(is_linearizable, self.deadline(None)).await?;
         if view.catalog.index() < index {
             return Err(lost_state());
         }
@@ -173,8 +191,9 @@ impl Context {
 
     /// Waits for the memory in which a step's matches are encoded.
     async fn reserve_answer(&self, step: StepResult) -> Result<Reserved<StepResult>, ApiError> {
-        // JSON needs up to six bytes for one, and has a document twice.
-        let memory = step.matches.iter().map(|(_, record)| 1024 + 8 * size_of_match(record)).sum();
+        let memory_of =
+            |record: &StreamRecord| MATCH_MEMORY + MEMORY_PER_BYTE * size_of_match(record);
+        let memory = step.matches.iter().map(|(_, record)| memory_of(record)).sum();
         let timeout = self.deadline(None).saturating_duration_since(Instant::now());
         let taken = budget::within(Some(timeout), self.node.budget.reserve(memory)).await?;
         Ok(Reserved(step, taken))
@@ -190,7 +209,8 @@ impl Context {
         deadline: Instant,
     ) -> Result<(), ApiError> {
         let partitions_of = |catalog: &Catalog| catalog.partitions_of(topic.as_str());
-        let partitions = self.node.inspect(false, deadline, partitions_of).await?;
+        let is_linearizable = false;
+        let partitions = self.node.inspect(is_linearizable, deadline, partitions_of).await?;
         for (number, stream) in (0..).zip(&partitions) {
             let is_searched = partition.is_none_or(|wanted| wanted == number);
             let hidden = stream.stable_seq.max(bounds.start)..stream.next_seq.min(bounds.end);
@@ -216,24 +236,29 @@ struct Search<'a> {
     matcher: Arc<Matcher>,
     /// The sequence numbers that the client has asked for.
     bounds: Range<u64>,
-    /// Only a local search passes over records that were acknowledged before it began.
+    /// Whether the search is not linearizable. It then does not wait for open transactions, but
+    /// counts the records that they hide.
     is_local: bool,
+    /// Whether the client wants only the latest match of the whole topic.
     wants_latest: bool,
     window_effort_max: Effort,
     progress: SearchProgress,
+    /// The matches of this step, each with its stream.
     matches: Vec<(Name, StreamRecord)>,
     room: MatchRoom,
 }
 
 impl Search<'_> {
-    /// Searches windows until the step is over.
+    /// Searches windows until the answer is full, the time is over, or all partitions are done.
+    /// `order` has the partitions in the order of the search.
     async fn run(&mut self, order: &[&StreamInfo]) -> Result<(), ApiError> {
         let begun = Instant::now();
         while let Some(stream) = order.get(self.progress.turn) {
             if self.room.count == 0 || self.room.bytes == 0 || begun.elapsed() > STEP_TIME {
                 break;
             }
-            if self.progress.window == 0 {
+            let is_new_partition = self.progress.window == 0;
+            if is_new_partition {
                 self.begin(stream).await?;
             }
             if self.progress.floor < self.progress.before {
@@ -246,6 +271,7 @@ impl Search<'_> {
         Ok(())
     }
 
+    /// Returns the sequence numbers of a partition that are readable, and within the bounds.
     fn wanted_in(&self, stream: &StreamInfo) -> Range<u64> {
         stream.first_seq.max(self.bounds.start)..stream.stable_seq.min(self.bounds.end)
     }
@@ -257,7 +283,8 @@ impl Search<'_> {
     /// Begins the first round of a partition.
     async fn begin(&mut self, stream: &StreamInfo) -> Result<(), ApiError> {
         let Range { start: mut floor, end: ceiling } = self.wanted_in(stream);
-        // Earlier records cannot replace the match from another partition.
+        // Records with earlier times cannot replace the match from another partition, so the round
+        // leaves them out. A page of no records only finds the place of that time.
         if self.wants_latest && self.progress.later_ms > 0 && floor < ceiling {
             let mut cursor =
                 self.cursor(stream, Start::Since(self.progress.later_ms)).with_pages(0, 1);
@@ -285,11 +312,13 @@ impl Search<'_> {
     async fn further_round(&self, stream: &StreamInfo) -> Result<Option<Range<u64>>, ApiError> {
         let SearchProgress { floor, ceiling, has_match, .. } = self.progress;
         let has_latest = self.wants_latest && has_match;
+        // Sequence numbers count from 1, so this round had no record that it could lose.
         let was_empty = ceiling <= 1;
         if has_latest || was_empty {
             return Ok(None);
         }
-        let view = self.node.view(false, Mode::local().deadline).await?;
+        let is_linearizable = false;
+        let view = self.node.view(is_linearizable, Mode::local().deadline).await?;
         let Some(now) = view.stream(&stream.name).filter(|now| now.id == stream.id) else {
             return Err(view.lacks_streams.unwrap_or_else(|| no_such_topic(stream.name.clone())));
         };
@@ -297,8 +326,10 @@ impl Search<'_> {
             return Err(lost_state());
         }
         let appended = ceiling..self.wanted_in(&now).end;
+        // A compaction that got past `ceiling` may have replaced a match by a new record.
         let is_compacted =
             now.compaction.is_some_and(|compaction| compaction.compacted_seq > ceiling);
+        // `floor` rises with a trim, so a partition that begins there may have been trimmed.
         let may_be_trimmed = !has_match && now.first_seq >= floor;
         if appended.is_empty() || !(is_compacted || may_be_trimmed) {
             return Ok(None);
@@ -306,7 +337,8 @@ impl Search<'_> {
         Ok(Some(appended))
     }
 
-    /// Searches the last window that is left of a partition, or makes the window smaller.
+    /// Searches the window that ends at `before`, and moves `before` down. It leaves `before` where
+    /// it is if the window is too much work, or if a trim has removed its beginning.
     async fn search_window(&mut self, stream: &StreamInfo) -> Result<(), ApiError> {
         let SearchProgress { floor, before, window, .. } = self.progress;
         let from = before.saturating_sub(window).max(floor);
@@ -317,6 +349,7 @@ impl Search<'_> {
         let mut effort = Effort::default();
         while next < before {
             if effort.reaches(self.window_effort_max) {
+                // The next attempt takes half of what this one has managed.
                 self.progress.window = ((next - from) / 2).max(1);
                 return Ok(());
             }
@@ -407,8 +440,9 @@ impl Search<'_> {
 
     fn into_step(self, order: &[&StreamInfo]) -> StepResult {
         let SearchProgress { turn, window, floor, before, searched, held_back, .. } = self.progress;
-        // A partition with a window has been begun, and only its round is left.
-        let first_unbegun = turn + usize::from(window > 0);
+        // The total has what is searched, the rest of this round, and the partitions after it.
+        let is_in_round = window > 0;
+        let first_unbegun = turn + usize::from(is_in_round);
         let mut total = searched.saturating_add(before.saturating_sub(floor));
         for stream in order.iter().skip(first_unbegun) {
             let seqs = self.wanted_in(stream);
@@ -452,7 +486,7 @@ impl Newest {
                 self.has_dropped = true;
             }
         }
-        // A match would keep its whole entry in memory.
+        // A match shares the bytes of its entry, and would keep all of them in memory.
         for record in self.records.iter_mut().rev().take(added) {
             record.detach();
         }

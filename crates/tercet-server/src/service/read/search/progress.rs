@@ -1,5 +1,19 @@
-//! The state of a search between two steps. The client keeps it, as a text that means nothing to
-//! it.
+//! How far a search for a key or a text has come. Each request makes one *step* of the search, and
+//! no node remembers it: the client gets this state as an opaque text, the *cursor*, and sends it
+//! back with its next request.
+//!
+//! The partitions are searched one after the other, each from its newest record to its oldest. A
+//! *round* is one such pass over the sequence numbers `floor..ceiling`. The log is read only
+//! forwards, so a round goes back by *windows*: short ranges, each of which is read forwards.
+//!
+//! ```text
+//!  floor = 5         132                  before = 644           ceiling = 900
+//!    ├───── later ────┼─ next: window = 512 ─┼────── searched ──────┤ appended since
+//!                       ◄── `before` moves down to `floor`
+//! ```
+//! All of `before..ceiling` is searched, and the round is over when `floor >= before`. A partition
+//! gets a further round, over the records that were appended meanwhile, if a compaction or a trim
+//! may have removed a match before the search came to it.
 
 use std::fmt;
 use std::ops::Range;
@@ -12,23 +26,31 @@ use crate::command::invalid;
 /// A client can forge all of this, and then only spoils its own search.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) struct SearchProgress {
+    /// The id of the topic's partition 0. It shows if the topic was deleted and created again.
     pub(super) topic_id: u64,
-    /// The number of partitions when the search began. Their order depends on it.
+    /// The number of partitions when the search began. The order in which they are searched depends
+    /// on it, because those to which the key hashes come first.
     pub(super) partitions: usize,
-    /// The number of partitions that are done.
+    /// Whose turn it is: the place of the present partition in that order. So many are done.
     pub(super) turn: usize,
-    /// The numbers from `floor` to `before` are left of the round, which has begun at `ceiling`.
+    /// The lowest sequence number that this round searches.
     pub(super) floor: u64,
+    /// This round has searched the sequence numbers from here up to `ceiling`.
     pub(super) before: u64,
+    /// The sequence number after the newest record of this round.
     pub(super) ceiling: u64,
-    /// The sequence numbers in the next window. It is 0 between two partitions.
+    /// How many sequence numbers the next window has. It is 0 until a partition's round begins.
     pub(super) window: u64,
-    /// Whether this partition has had a match.
+    /// Whether the present partition has had a match.
     pub(super) has_match: bool,
-    /// The time from which a record is later than the latest match; 0 without one. A key's
-    /// tombstone sets none.
+    /// For a client that wants only the latest match of the topic: the time of the best match so
+    /// far, plus 1 ms, or 0 without one. A match in another partition replaces it only if it has
+    /// at least this time. The tombstone of a key does not set it, because any value replaces that.
     pub(super) later_ms: u64,
+    /// How many sequence numbers all steps have covered. It tells the client how far the search is.
     pub(super) searched: u64,
+    /// How many records were left out because an open transaction hides them. Only a local search
+    /// counts them: a linearizable one waits for the transaction.
     pub(super) held_back: u64,
 }
 
@@ -47,6 +69,7 @@ impl SearchProgress {
         Ok(Some(progress))
     }
 
+    /// Reads what `Display` writes: the fields in their order, in hexadecimal, joined by `-`.
     fn read(cursor: &str) -> Option<Self> {
         let mut parts = cursor.split('-');
         let mut next = || u64::from_str_radix(parts.next()?, 16).ok();
@@ -69,6 +92,7 @@ impl SearchProgress {
         (progress.to_string() == cursor).then_some(progress)
     }
 
+    /// Begins a round at the end of `seqs`, with a first window of this size.
     pub(super) const fn begin_round(&mut self, seqs: Range<u64>, window: u64) {
         self.floor = seqs.start;
         self.before = seqs.end;
@@ -76,13 +100,14 @@ impl SearchProgress {
         self.window = window;
     }
 
-    /// Notes that the numbers from `seq` on are searched.
+    /// Notes that the round has come down to `seq`, and sets the size of its next window.
     pub(super) const fn cover(&mut self, seq: u64, next_window: u64) {
         self.searched = self.searched.saturating_add(self.before - seq);
         self.before = seq;
         self.window = next_window;
     }
 
+    /// Goes on to the next partition, whose first round has not begun yet.
     pub(super) const fn end_partition(&mut self) {
         self.begin_round(0..0, 0);
         self.turn += 1;

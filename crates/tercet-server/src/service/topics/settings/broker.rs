@@ -3,6 +3,9 @@
 //! A setting that Tercet obeys follows from the node's configuration, so no client changes it. One
 //! that only tunes Kafka is stored and shown again, for one broker or for all. The stream `default`
 //! holds these, because it always exists and has no settings of its own.
+//!
+//! Kafka shows a setting with its *synonyms*: all places from which its value could come, the
+//! strongest first. A `broker` of `None` stands for all brokers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

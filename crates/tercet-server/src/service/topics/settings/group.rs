@@ -1,5 +1,6 @@
-//! The settings of a group. They apply to the members of the consumer protocol, which do not choose
-//! their timeouts, and to share groups, whose settings are those of their queues.
+//! Checks and describes the settings of a group, for Kafka's clients. They apply to the members of
+//! Kafka's newer *consumer* protocol, which do not choose their timeouts, and to *share* groups,
+//! which are Kafka's queues.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -21,7 +22,8 @@ use crate::command::steps::millis;
 const TIMEOUT_MS_MAX: i32 = 1_800_000;
 const LEASE_MS_MAX: i32 = 43_200_000;
 
-/// The intervals between assignments only tune Kafka.
+/// Each row has the name, the values, the default, and the broker's setting that gives the default.
+/// The intervals between assignments are only stored: they tune Kafka, and nothing here.
 #[rustfmt::skip]
 pub(super) const ALL: [Known; 14] = [
     known("consumer.assignment.interval.ms", Int(0, TIMEOUT_MS_MAX), "0", "group.consumer.assignment.interval.ms"),
@@ -66,6 +68,7 @@ fn value_after(edit: &SettingEdit) -> Result<Option<String>, String> {
 /// Returns all settings of a group with these stored ones.
 pub(crate) fn describe(stored: &StoredSettings) -> Vec<Setting> {
     let describe = |Known { name, values, default, of_broker }| {
+        // The synonyms are all places from which the value could come, the strongest first.
         let mut synonyms = Vec::new();
         if let Some(value) = stored.get(name) {
             synonyms.push((name, value.clone(), SettingSource::Group));

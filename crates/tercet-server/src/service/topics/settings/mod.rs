@@ -6,9 +6,17 @@
 //!   again.
 //! - Unknown ones are refused, and so is a promise that Tercet would not keep.
 //!
-//! `retention.ms` and `retention.bytes` become the limits of the streams, which other clients can
-//! change, too. So their stored texts are shown only while they agree with these limits. Without
-//! `delete` in the policy, they are only texts, and the streams have no limits.
+//! A topic has *texts*, which are its settings as Kafka's clients have sent them, and *limits* of
+//! age and size, by which its streams delete records. The *policy* is the text of `cleanup.policy`.
+//! `ClusterFacts::plan` turns a client's edits into changes of both:
+//!
+//! | the policy | `retention.ms` and `retention.bytes` |
+//! | --- | --- |
+//! | has `delete`, as by default | are stored as texts, and become the limits |
+//! | lacks `delete` | are only texts, and the streams have no limits |
+//!
+//! Other clients can change the limits without the texts. So those two texts are shown only while
+//! they agree with the limits.
 
 mod broker;
 pub(crate) mod group;
@@ -34,6 +42,9 @@ use crate::config::APPEND_BYTES_MIN;
 /// The bytes of a batch with one record, besides the content of that record, at least.
 const FRAMING_BYTES: usize = BATCH_HEAD_BYTES + RECORD_BYTES_MIN;
 
+/// In a plan, this value removes a limit, while `None` leaves it as it is.
+const REMOVE_LIMIT: Option<u64> = Some(0);
+
 const NO_LIST: &str = "this is no list: set or delete it";
 
 /// The settings that are stored with a topic, by name.
@@ -52,7 +63,7 @@ pub(crate) struct ClusterFacts {
 pub(crate) struct SettingsPlan {
     /// The limits for `Action::Configure`, in which 0 removes one.
     pub(crate) limits: Retention,
-    /// The texts to store or remove.
+    /// The texts to store, by the name of the setting. `None` removes one.
     texts: BTreeMap<String, Option<String>>,
 }
 
@@ -95,7 +106,8 @@ pub(crate) fn of_import(settings: Vec<v1::ImportSetting>) -> ImportedSettings {
     // Only defaults depend on the two numbers.
     let facts = ClusterFacts { voters: 1, record_bytes_max: 0 };
     let plan = |edits: &[SettingEdit]| {
-        facts.plan(edits, Retention::default(), &StoredSettings::new(), true)
+        let replaces = true;
+        facts.plan(edits, Retention::default(), &StoredSettings::new(), replaces)
     };
     let mut edits = Vec::new();
     let mut refused = Vec::new();
@@ -162,8 +174,8 @@ impl ClusterFacts {
         }
     }
 
-    /// Checks changes of a topic with these limits and stored settings. With `replaces`, all others
-    /// get their defaults.
+    /// Checks the edits of a topic that has these limits and stored texts now, and returns the
+    /// changes of both. With `replaces`, all settings that no edit names get their defaults.
     pub(crate) fn plan(
         &self,
         edits: &[SettingEdit],
@@ -172,16 +184,21 @@ impl ClusterFacts {
         replaces: bool,
     ) -> Result<SettingsPlan, Refusal> {
         let stored = &with_true_policy(limits, stored);
-        // As in the plan, `None` leaves a limit as it is, and 0 removes it.
-        let mut age_ms = replaces.then_some(0);
-        let mut bytes = replaces.then_some(0);
+        // The changes of the limits. `None` leaves one as it is.
+        let mut age_ms = None;
+        let mut bytes = None;
+        let mut records = None;
         let mut texts = BTreeMap::new();
         if replaces {
+            age_ms = REMOVE_LIMIT;
+            bytes = REMOVE_LIMIT;
             texts.extend(known::ALL.iter().map(|known| (known.name.to_owned(), None)));
         }
         for edit in edits {
             let value = Self::check_edit(edit, stored)?;
-            let limit = || value.as_ref().and_then(|value| limit_of(&edit.name, value)).or(Some(0));
+            // Both the default and -1 mean that there is no limit.
+            let limit =
+                || value.as_ref().and_then(|value| limit_of(&edit.name, value)).or(REMOVE_LIMIT);
             match edit.name.as_str() {
                 RETENTION_MS => age_ms = limit(),
                 RETENTION_BYTES => bytes = limit(),
@@ -191,19 +208,22 @@ impl ClusterFacts {
                 texts.insert(edit.name.clone(), value);
             }
         }
+
+        // The limits depend on the policy, so the plan stores it even if no edit names it. Of two
+        // requests that race, the later one then sets both.
         let policy = texts.entry(POLICY.to_owned()).or_insert_with(|| stored.get(POLICY).cloned());
-        let mut records = None;
-        if !deletes(policy.as_ref()) {
-            age_ms = Some(0);
-            bytes = Some(0);
-            records = Some(0);
+        let will_delete = deletes(policy.as_ref());
+        if !will_delete {
+            age_ms = REMOVE_LIMIT;
+            bytes = REMOVE_LIMIT;
+            records = REMOVE_LIMIT;
         } else if !deletes(stored.get(POLICY)) {
             // The policy gains `delete`, so the stored texts become limits.
             let limit = |name| stored.get(name).and_then(|text| limit_of(name, text));
             age_ms = age_ms.or(limit(RETENTION_MS));
             bytes = bytes.or(limit(RETENTION_BYTES));
         }
-        // The limits depend on the policy, so a request that races with another must store both.
+        // A policy that is not stored need not be removed.
         texts.retain(|name, text| name != POLICY || text.is_some() || stored.contains_key(POLICY));
         let limits = Retention { age: age_ms.map(Duration::from_millis), bytes, records };
         Ok(SettingsPlan { limits, texts })
@@ -285,6 +305,7 @@ impl ClusterFacts {
         let Known { name, of_broker, values, .. } = *setting;
         let own = own_value(name, limits, stored);
         let default = self.default_of(setting);
+        // Kafka's *synonyms* are all places from which the value could come, the strongest first.
         let mut synonyms = Vec::new();
         if let Some(own) = &own {
             synonyms.push((name, own.clone(), SettingSource::Topic));
