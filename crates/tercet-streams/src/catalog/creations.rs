@@ -1,5 +1,6 @@
-//! Where in the log each topic was created. A remembered answer names its entry and no stream, so this tells
-//! whether its records went into the topic that has the name today:
+//! Where in the log each topic was created. A repeated request gets its first answer again, which
+//! names an entry and no stream. This table tells whether the records of that entry went into the
+//! topic that has the name today:
 //!
 //! ```text
 //!  entry 12 appends to orders     entry 15 deletes it     entry 16 creates it, after 15
@@ -18,8 +19,8 @@ use crate::{Name, StreamRefusal};
 pub(super) const CREATION_BYTES: usize = 16;
 
 impl Catalog {
-    /// Checks that the topic of a stream is the one that had its name at the entry `index`. A topic that is
-    /// older than cluster version 6 passes.
+    /// Checks that the topic of a stream is the one that had its name at the entry `index`. A topic
+    /// that is older than cluster version 6 passes.
     pub(crate) fn check_exists_since(
         &self,
         stream: &Name,

@@ -5,14 +5,21 @@
 //!  as of entry 812    id 0  default   records 1..40
 //!                     id 3  orders    records 90..131   keeps 7 days   billing is at 120
 //! ```
-//! It is a function of the log up to one entry, the *catalog index*. A head holds a copy, so its size is
-//! limited. It is always there: a new log has `default` and nothing else.
+//! It is a function of the log up to one entry, the *catalog index*. When the log is trimmed, one
+//! entry (the *head*) holds a copy, so its size is limited. It is always there: a new log has
+//! `default` and nothing else.
 //!
-//! The catalog changes in one way. [`Catalog::change`] and [`Catalog::append`] check that their argument
-//! fits, and return the [`Edit`] that takes it back. A leader calls them to try a request out, and every node
-//! calls them to [apply](Catalog::apply) the entry. So what a leader can write, every node can apply.
+//! The catalog changes in one way. [`Catalog::change`] and [`Catalog::append`] check that their
+//! argument fits, and return the [`Edit`] that takes it back. A leader calls them to try a request
+//! out, and every node calls them to [apply](Catalog::apply) the entry. So what a leader can write,
+//! every node can apply.
 //!
-//! Each kind of state is a *table* in a module of its own (`table.rs`). `version/` knows what a cluster version stores.
+//! Each kind of state is a *table* in a module of its own (`table.rs`). `version/` knows what a
+//! cluster version stores.
+//!
+//! A log that has only values of `default` is *plain*: its entries have a shorter encoding, until
+//! one entry begins the catalog. To free old segments, *cleaning* appends copies of their *live*
+//! batches, whose streams still hold one of their records.
 
 mod compaction;
 mod consumers;
@@ -60,8 +67,8 @@ pub(crate) use self::version::{Feature, Version};
 use crate::format::{Beginning, Change, EncodedBatch, EntryBody, KIND_CATALOG, Span};
 use crate::{DEFAULT_ID, DEFAULT_STREAM, Name, Retention};
 
-/// An entry contradicts the entries before it. To skip it would lose records or give them other numbers, so
-/// the node stops.
+/// An entry contradicts the entries before it. To skip it would lose records or give them other
+/// numbers, so the node stops.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 #[error("entry {index} does not fit the streams, because {why}")]
 pub struct InconsistentEntry {
@@ -84,7 +91,8 @@ pub struct Catalog {
     /// The last entry that the catalog has seen. A plain log does not keep its term.
     pub(crate) index: u64,
     pub(crate) term: u64,
-    /// The index of the entry that begins the catalog, once the log has it. Only earlier entries are plain.
+    /// The index of the entry that begins the catalog, once the log has it. Only earlier entries
+    /// are plain.
     pub(crate) since: Option<u64>,
     /// The size that each plain record counts for.
     pub(crate) plain_bytes: u64,
@@ -94,7 +102,8 @@ pub struct Catalog {
     pub(crate) changed: u64,
     /// The id of the next new stream. No id is used twice, or old batches would come to life.
     pub(crate) next_id: u64,
-    /// The log time since which the catalog [is extended](Self::is_extended).
+    /// The log time since which the catalog [is extended](Self::is_extended): it has version 4 or a
+    /// later one.
     extended_ms: Option<u64>,
     /// Its version once it is extended. The later ones have the sizes and limits of version 4.
     extended_version: Version,
@@ -102,6 +111,7 @@ pub struct Catalog {
     pub(crate) consumers: Consumers,
     pub(crate) transactions: Transactions,
     pub(crate) queues: Queues,
+    /// The streams by their ids, and their ids by their names.
     streams: SharedMap<u64, Stream>,
     ids: SharedMap<Name, u64>,
     /// The ids of the streams with settings or a state of compaction. Most partitions have neither.
@@ -109,7 +119,7 @@ pub struct Catalog {
     pub(crate) stream_usage: Usage,
     /// The size of all live batches. The type holds any sum that a corrupt catalog can state.
     live_bytes: u128,
-    /// The first numbers of all streams, summed.
+    /// The first numbers of all streams, summed. Each trim raises it, for [`Self::deletions`].
     first_seqs: u128,
 }
 
@@ -138,7 +148,8 @@ impl Catalog {
         }
     }
 
-    /// Returns the catalog of a plain log that is trimmed up to an entry, and goes on with `next_seq`.
+    /// Returns the catalog of a plain log that is trimmed up to an entry, and goes on with
+    /// `next_seq`.
     pub fn plain(index: u64, next_seq: u64) -> Self {
         let mut catalog = Self { index, ..Self::empty() };
         let default = Stream::new(Name::default_stream(), Retention::default());
@@ -152,7 +163,8 @@ impl Catalog {
         self.since.is_none_or(|since| self.index < since)
     }
 
-    /// Returns whether a named stream was ever created. The records of a deleted one may still be in the log.
+    /// Returns whether a named stream was ever created. The records of a deleted one may still be
+    /// in the log.
     pub(crate) const fn has_had_named_streams(&self) -> bool {
         self.next_id > DEFAULT_ID + 1
     }
@@ -196,6 +208,7 @@ impl Catalog {
         let all = self.ids.get_key_value(topic).into_iter().chain(further);
         let mut found = Vec::from_iter(all.map(|(name, id)| (name.split().1, *id)));
         found.sort_unstable();
+        // The partitions end at the first number that is missing.
         (0..).zip(found).map_while(|(next, (number, id))| (next == number).then_some(id)).collect()
     }
 
@@ -219,7 +232,8 @@ impl Catalog {
         self.live_bytes.try_into().unwrap_or(u64::MAX)
     }
 
-    /// Returns numbers that change whenever a stream or a record is deleted, unless the log is plain.
+    /// Returns numbers that change whenever a stream or a record is deleted, unless the log is
+    /// plain.
     pub(crate) fn deletions(&self) -> (u64, u128) {
         let count = self.streams.size() as u64;
         if self.is_plain() {
@@ -229,8 +243,8 @@ impl Catalog {
         }
     }
 
-    /// Moves past plain entries, after which `default` holds these records. Their headers say all, so nobody
-    /// has to read them.
+    /// Moves past plain entries, after which `default` holds these records. Their headers say all,
+    /// so nobody has to read them.
     pub(crate) fn skip_plain(&mut self, index: u64, seqs: Range<u64>) {
         assert!(index >= self.index, "entry {index} is not before {}", self.index);
         self.index = index;
@@ -277,6 +291,7 @@ impl Catalog {
         }
         match body {
             None => {}
+            // An entry of cleaning has only copies of earlier batches.
             Some(body @ EntryBody { cleaned: Some(cleaned), .. }) => {
                 // A copy changes no stream.
                 body.batches().try_for_each(|copy| self.check_copy(&copy.span))?;
@@ -303,8 +318,9 @@ impl Catalog {
             if change == Change::Delete {
                 deleted.push(id);
             }
-            // A base does not know its owner. The stream of a group is trimmed only together with
-            // an append.
+            // The base of a compacted stream is an internal stream, which does not know its owner.
+            // So its trim touches all streams. The other internal streams, those of groups, are
+            // trimmed only together with an append.
             let trims_base = matches!(change, Change::Trim(_))
                 && body.batches().all(|batch| batch.span.stream != id)
                 && self.get(id).is_some_and(|stream| stream.name.is_internal());
@@ -316,7 +332,8 @@ impl Catalog {
         Ok(deleted)
     }
 
-    /// Applies a new batch of an entry, with its marker or its gap.
+    /// Applies a new batch of an entry. It may be the marker that aborts a transaction, or follow a
+    /// gap in an import.
     fn apply_batch(&mut self, batch: &EncodedBatch<'_>, touched: &mut Touched) -> Checked {
         let span = &batch.span;
         self.check_encoding(batch)?;
@@ -330,7 +347,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// Ends the plain part of the log with the entry at the catalog index. `default` goes on with `next_seq`.
+    /// Ends the plain part of the log with the entry at the catalog index. `default` goes on with
+    /// `next_seq`.
     pub(crate) fn begin(&mut self, beginning: Beginning, next_seq: u64) {
         let Beginning { first_seq, record_bytes, greatest_ms } = beginning;
         self.since = Some(self.index);
@@ -364,8 +382,8 @@ impl Catalog {
         Ok(Edit::Stream(StreamEdit::Extent(span.stream, before)))
     }
 
-    /// Checks that only an extended catalog gets Kafka's encoding, only a base or an import gets holes, and only
-    /// an open transaction gets records.
+    /// Checks that only an extended catalog gets Kafka's encoding, only a base or an import gets
+    /// holes, and only an open transaction gets records.
     fn check_encoding(&self, batch: &EncodedBatch<'_>) -> Checked {
         let stream = self.get(batch.span.stream);
         let embedded = batch.embedded();

@@ -1,5 +1,6 @@
-//! Finds what must not be deleted as a side effect: a queue's unfinished jobs, a compacted topic's keys, and the
-//! offsets of groups that still have records to read. It needs only the catalog, and reads no records.
+//! Finds what must not be deleted as a side effect: a queue's unfinished jobs, a compacted topic's
+//! keys, and the offsets of groups that still have records to read. It needs only the catalog, and
+//! reads no records.
 //!
 //! ```text
 //!  seq   1  2  3  4  5  6 │ 7  8
@@ -21,8 +22,9 @@ pub(crate) struct Unfinished<'a> {
     pub(crate) seq: u64,
 }
 
-/// The queues that retention and compaction wait for, by their topics. A share group that a Kafka client has created
-/// is not among them: as in Kafka, they overtake it. They also wait for the dead letters from which jobs are read.
+/// The queues whose unfinished jobs stop retention and compaction, by their topics. A share group
+/// that a Kafka client has created is not among them: as in Kafka, its jobs may expire. A dead
+/// letter from which a retried job is read stops them, too.
 #[derive(Debug)]
 pub(crate) struct WaitingQueues<'a> {
     catalog: &'a Catalog,
@@ -69,7 +71,8 @@ impl Catalog {
         self.queues_from(Bound::Unbounded).any(|queue| queue.own_topic() == Some(topic))
     }
 
-    /// Returns the queue at whose job retention and compaction must stop in a stream, and the number of that job.
+    /// Returns the queue at whose job retention and compaction must stop in a stream, and the
+    /// number of that job.
     pub fn awaited_job(&self, id: u64) -> Option<(&ConsumerName, u64)> {
         WaitingQueues::of(self).first_in(id).map(|job| (job.queue, job.seq))
     }
@@ -93,7 +96,7 @@ impl Catalog {
         let held = self.seqs_of(self.get(id)?);
         let first_of = |queue: QueueInfo<'a>| {
             let partition = queue.partition(id);
-            // A job can stay pending after its record was given up.
+            // The first pending job that still has its record. One can stay pending without it.
             let pending = partition.runs_in(held.clone()).next();
             let first_new = partition.cursor().max(held.start);
             Unfinished { queue: queue.name, seq: pending.map_or(first_new, |run| run.seqs.start) }
@@ -101,7 +104,8 @@ impl Catalog {
         queues.map(first_of).filter(|job| job.seq < held.end).min_by_key(|job| job.seq)
     }
 
-    /// Returns whether a stream's topic is only compacted, and so promises to keep the latest record of each key.
+    /// Returns whether a stream's topic is only compacted, and so promises to keep the latest
+    /// record of each key.
     pub(crate) fn keeps_keys(&self, stream: &Stream) -> bool {
         stream.extent.retention == Retention::default() && self.has_only_compact_policy(stream)
     }
@@ -112,7 +116,8 @@ impl Catalog {
         self.policy_of(stream).is_some() && policy.split(',').all(|item| item != "delete")
     }
 
-    /// Returns whether a group has an offset whose records remain. Without it, the group would skip or repeat them.
+    /// Returns whether a group has an offset whose records remain. Without it, the group would skip
+    /// or repeat them. A negative offset of Kafka is no position, and does not count.
     pub(crate) fn needs_group(&self, name: &ConsumerName) -> bool {
         let has_records = |offset: OffsetInfo<'_>| {
             let held = self.seqs_of(&self.streams[&offset.stream_id]);

@@ -1,5 +1,5 @@
-//! Views of the topics, consumers and producers in a catalog. Unlike a [`StreamInfo`](crate::StreamInfo), they copy
-//! no offsets that were not asked for.
+//! Views of the topics, consumers and producers in a catalog. Unlike a
+//! [`StreamInfo`](crate::StreamInfo), they copy no offsets that were not asked for.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
@@ -75,7 +75,8 @@ pub struct OffsetInfo<'a> {
     pub note: &'a str,
     /// The leader epoch that a Kafka client has committed with it.
     pub leader_epoch: Option<u32>,
-    /// Whether a group may have committed it. That is true of all offsets from before cluster version 4.
+    /// Whether a group may have committed it. That is true of all offsets from before cluster
+    /// version 4.
     pub is_of_group: bool,
 }
 
@@ -90,8 +91,8 @@ pub struct ProducerInfo {
     pub last_sequence: Option<u32>,
     /// The stream's sequence number for that record.
     pub record_seq: Option<u64>,
-    /// When it was last known to be active there, in milliseconds since 1970. The catalog only knows when its open
-    /// transaction began.
+    /// When it was last known to be active there, in milliseconds since 1970. The catalog only
+    /// knows when its open transaction began.
     pub time_ms: Option<u64>,
     /// The first record of its open transaction there.
     pub open_seq: Option<u64>,
@@ -103,7 +104,8 @@ impl<'a> ConsumerInfo<'a> {
         self.catalog.queue(self.name.as_str())
     }
 
-    /// Returns the state of the group, if a Kafka client has used this name since cluster version 4.
+    /// Returns the state of the group, if a Kafka client has used this name in cluster version 4 or
+    /// a later one.
     pub fn group(&self) -> Option<GroupInfo> {
         self.row.consumer.group.as_ref().map(|group| GroupInfo {
             generation: group.generation,
@@ -133,7 +135,8 @@ impl<'a> ConsumerInfo<'a> {
         stream.map_or(0, |stream| self.catalog.bytes_of(stream))
     }
 
-    /// Returns the stream of each stored or pending offset and of each cursor, and whether a group may have sent that offset.
+    /// Returns the stream of each stored or pending offset and of each cursor, and whether a group
+    /// may have sent that offset.
     pub fn streams(&self) -> impl Iterator<Item = (&'a Name, bool)> + use<'a> {
         let catalog = self.catalog;
         let pending = catalog.transactions.pending.streams_of(self.name);
@@ -157,8 +160,8 @@ impl<'a> ConsumerInfo<'a> {
         Some(OffsetInfo { stream, stream_id, next_seq, note, leader_epoch, is_of_group })
     }
 
-    /// Returns how long it has had neither members nor a commit, at a log time. With a pending offset it is not
-    /// idle, and neither is a queue. Only cluster version 4 knows.
+    /// Returns how long it has had neither members nor a commit, at a log time. With a pending
+    /// offset it is not idle, and neither is a queue. Only cluster version 4 knows.
     pub fn idle_at(&self, log_ms: u64) -> Option<Duration> {
         let used_ms = self.catalog.extended_ms?.max(self.row.consumer.used_ms);
         let mut pending = self.catalog.transactions.pending.streams_of(self.name);
@@ -174,6 +177,7 @@ impl Catalog {
     /// Returns the streams that clients see, from this name on.
     fn by_name(&self, from: &str) -> impl Iterator<Item = (u64, &Stream)> + use<'_> {
         let ids = shared::rows_from(&self.ids, Bound::Included(from));
+        // The names of internal streams sort after all others.
         ids.take_while(|(name, _)| !name.is_internal()).map(|(_, id)| (*id, &self.streams[id]))
     }
 
@@ -207,7 +211,8 @@ impl Catalog {
         }
     }
 
-    /// Describes the partitions of a topic in order, without their consumers. An unknown topic has none.
+    /// Describes the partitions of a topic in order, without their consumers. An unknown topic has
+    /// none.
     pub fn partitions_of(&self, topic: &str) -> Vec<StreamInfo> {
         let name = self.id_of(topic).and_then(|id| self.topic_name(id));
         let ids = name.map(|name| self.partitions(name)).unwrap_or_default();
@@ -314,6 +319,7 @@ impl Catalog {
     pub fn producers_of(&self, streams: &[Name]) -> BTreeMap<Name, Vec<ProducerInfo>> {
         let ids = streams.iter().filter_map(|stream| self.id_of(stream.as_str()));
         let mut found = BTreeMap::from_iter(ids.map(|id| (id, Vec::new())));
+        // The first record and the state of each open transaction, by stream, producer and client.
         let mut open = BTreeMap::new();
         for ((client, _), transaction) in &self.transactions.by_key {
             let state = &transaction.state;
@@ -322,12 +328,14 @@ impl Catalog {
         }
         for ((client, id), producer) in &self.producers.by_key {
             for window in &producer.windows {
+                // A window has a producer's last batches in one stream, the newest first.
                 let Some(list) = found.get_mut(&window.stream) else { continue };
                 let [Written { first, count, first_seq, .. }, ..] = window.batches;
                 let (open_seq, state) = open.remove(&(window.stream, *id, client)).unzip();
                 list.push(ProducerInfo {
                     id: *id,
                     epoch: window.epoch,
+                    // Kafka's sequences wrap at 2³¹.
                     last_sequence: Some(first.wrapping_add(count).wrapping_sub(1) % (1 << 31)),
                     record_seq: Some((first_seq + u64::from(count)).saturating_sub(1)),
                     time_ms: state.map(|state| state.since_ms.1),
@@ -350,8 +358,8 @@ impl Catalog {
         found.into_iter().map(|(id, list)| (self.streams[&id].name.clone(), list)).collect()
     }
 
-    /// Returns the streams to which an entry appends, each with the number of its records. It leaves out those
-    /// that neither this catalog nor the entry names.
+    /// Returns the streams to which an entry appends, each with the number of its records. It
+    /// leaves out those that neither this catalog nor the entry names.
     pub fn appends_in(&self, entry: &Entry) -> Vec<(String, u64)> {
         let Some(body) = EntryBody::of(entry).filter(|_| has_new_records(entry)) else {
             return Vec::new();

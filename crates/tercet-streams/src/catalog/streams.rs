@@ -1,5 +1,10 @@
-//! The table of streams: each has an id, a name, its numbers, an owner and settings. Other tables keep parts of
-//! their rows in a [`Stream`], so that a read or an append finds them without a second search.
+//! The table of streams: each has an id, a name, its numbers, an owner and settings. Other tables
+//! keep parts of their rows in a [`Stream`], so that a read or an append finds them without a
+//! second search.
+//!
+//! Each [`StreamEdit`] returns its inverse, and keeps the catalog's sums over all streams right. An
+//! *internal* stream holds the members of a group or the survivors of a compaction, and no client
+//! can name it.
 
 use std::collections::BTreeMap;
 
@@ -20,19 +25,25 @@ const EXISTS: &str = "an edit is for a stream that exists";
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Stream {
     pub(crate) name: Name,
-    /// Its own records. If it has a [`Base`], they are only its tail.
+    /// The numbers and sizes of its own records. After a compaction these are only its tail: the
+    /// older ones are in an internal stream, its base.
     pub(crate) extent: Extent,
+    /// The state of its compaction, from the first pass on.
     pub(crate) compacted: Option<Box<Compacted>>,
-    /// The number after its last marker of an abort, or 1 if it has none. It is 0 until a transaction adds it.
+    /// The number after its last marker of an abort, or 1 if it has none. It is 0 until a
+    /// transaction adds it.
     pub(crate) aborted_seq: u64,
+    /// The state of its import from another cluster, if it is imported or was.
     pub(crate) import: Option<Box<ImportInfo>>,
-    /// The last entry that is older than the topic. It is 0 for further partitions, and before cluster version 6.
+    /// The last entry that is older than the topic. It is 0 for further partitions, and before
+    /// cluster version 6.
     pub(crate) created_after: u64,
     /// The offsets of its consumers, in the order of their names.
     pub(crate) offsets: Vec<(ConsumerName, Offset)>,
     /// The client in whose share it counts.
     pub(crate) owner: ClientName,
-    /// The settings of the topic, if this is its partition 0. `default` has those of Kafka's brokers.
+    /// The settings of the topic, if this is its partition 0. `default` has those of Kafka's
+    /// brokers.
     pub(crate) settings: BTreeMap<String, String>,
 }
 
@@ -64,16 +75,21 @@ impl Stream {
 
     /// Returns the size of the fields that every version has.
     pub(super) fn common_bytes(&self) -> usize {
+        // The id, the name with its length, the six numbers of the extent, and the three limits.
         8 + 1 + self.stored_name().len() + 6 * 8 + 3 * 8
     }
 
-    /// Returns its size in an encoded catalog, with the parts of other tables but without its offsets.
+    /// Returns its size in an encoded catalog, with the parts of other tables but without its
+    /// offsets.
     pub(super) fn bytes(&self) -> usize {
         let settings = self.settings.iter().map(|(name, value)| 1 + name.len() + 2 + value.len());
         let compacted = self.compacted.as_ref().map_or(0, |_| Compacted::BYTES);
-        let parts = settings.sum::<usize>() + compacted + if self.aborted_seq > 0 { 16 } else { 0 };
+        // The table of transactions stores this number with the id of the stream.
+        let aborted = if self.aborted_seq > 0 { 16 } else { 0 };
+        let parts = settings.sum::<usize>() + compacted + aborted;
         let import = self.import.as_ref().map_or(0, |import| import.bytes());
         let creation = if self.created_after > 0 { CREATION_BYTES } else { 0 };
+        // The two single bytes are the length of the owner's name and the number of the settings.
         self.common_bytes() + 1 + self.owner.as_str().len() + 1 + parts + import + creation
     }
 
@@ -92,6 +108,7 @@ impl Stream {
     /// Takes these fields, unless the catalog has the id or the name already.
     pub(super) fn decode_common(catalog: &Catalog, rest: &mut &[u8]) -> Option<(u64, Self)> {
         let id = get_number(rest)?;
+        // An internal stream is stored with a name of length 0.
         let name = match rest.strip_prefix(&[0]) {
             Some(after) => {
                 *rest = after;

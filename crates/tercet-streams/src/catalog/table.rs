@@ -1,9 +1,13 @@
-//! The trait that each table of the catalog implements, and the list of all tables. CONTRIBUTING.md says how to add one.
+//! The trait that each table of the catalog implements, and the list of all tables. CONTRIBUTING.md
+//! says how to add one.
 //!
 //! ```text
 //!  Write ── decisions.rs ──► Change, in an entry ── edit_for… ──► Edit ── CatalogTable::edit ──► its inverse
 //!           on the leader                           on every node
 //! ```
+//!
+//! A table is one kind of state, such as the producers. A leader *sweeps* each table from time to
+//! time: it adds the changes that time has made due to the entry that it is making, its *draft*.
 
 use std::collections::BTreeSet;
 
@@ -20,8 +24,9 @@ use crate::format::Change;
 use crate::leader::draft::Draft;
 use crate::leader::sweep::Sweep;
 
-/// All tables, in the order in which they are swept, checked, and forget a stream. Transactions come first, because
-/// their pending offsets keep a group. Consumers follow the streams, which hold their offsets.
+/// All tables, in the order in which they are swept, checked, and forget a stream. Transactions
+/// come first, because their pending offsets keep a group. Consumers follow the streams, which hold
+/// their offsets.
 pub(crate) const TABLES: [&dyn CatalogTable; 8] = [
     &TransactionTable,
     &StreamTable,
@@ -33,7 +38,8 @@ pub(crate) const TABLES: [&dyn CatalogTable; 8] = [
     &CreationTable,
 ];
 
-/// One kind of state in the catalog. Each method gets the whole catalog, because rows refer to streams.
+/// One kind of state in the catalog. Each method gets the whole catalog, because rows refer to
+/// streams.
 pub(crate) trait CatalogTable {
     /// The smallest step by which the table changes.
     type Edit
@@ -45,7 +51,8 @@ pub(crate) trait CatalogTable {
     where
         Self: Sized;
 
-    /// Returns the tag of its section in an encoded catalog. A section may refer to those with lower tags.
+    /// Returns the tag of its section in an encoded catalog. A section may refer to those with
+    /// lower tags.
     fn tag(&self) -> u8;
 
     /// Returns whether it needs no section.
@@ -54,7 +61,8 @@ pub(crate) trait CatalogTable {
     /// Appends its section to `out`.
     fn encode(&self, catalog: &Catalog, out: &mut Vec<u8>);
 
-    /// Takes its section from the beginning of `rest`. The bytes may be corrupt, and [`Self::check`] follows.
+    /// Takes its section from the beginning of `rest`. The bytes may be corrupt, and
+    /// [`Self::check`] follows.
     fn decode(&self, catalog: &mut Catalog, rest: &mut &[u8]) -> Option<()>;
 
     /// Checks all its invariants.
@@ -94,7 +102,8 @@ pub(crate) enum Edit {
 }
 
 impl Catalog {
-    /// Applies a change if it fits, and returns the edit that takes it back.
+    /// Applies a change of the stream with an id if it fits, and returns the edit that takes it
+    /// back. A change of a consumer, a producer, a transaction or the version ignores the id.
     pub(crate) fn change(&mut self, id: u64, change: Change) -> Checked<Edit> {
         self.version().check_change(&change)?;
         let stream = self.get(id).ok_or("it changes a stream that does not exist");
@@ -130,8 +139,9 @@ impl Catalog {
         ))
     }
 
-    /// Returns the streams that a table should forget when this one is deleted, if it has to scan its rows for that.
-    /// A topic is deleted in one entry from partition 0 on, so one scan serves all its partitions.
+    /// Returns the streams that a table should forget when this one is deleted, if it has to scan
+    /// its rows for that. A topic is deleted in one entry from partition 0 on, so the scan for
+    /// partition 0 serves all its partitions. For the later ones it returns `None`.
     pub(super) fn deleted_with(&self, id: u64, stream: &Stream) -> Option<BTreeSet<u64>> {
         match stream.name.split() {
             (_, 0) => Some(self.partitions(&stream.name).into_iter().collect()),
@@ -176,6 +186,7 @@ impl Catalog {
 
     /// Returns about how many bytes the catalog takes in a head.
     pub fn bytes(&self) -> usize {
+        // The jobs also count among the offsets.
         let own = self.usages().filter(|usage| usage.table != TableKind::Jobs);
         if self.is_plain() { 0 } else { own.map(Usage::bytes).sum() }
     }

@@ -1,4 +1,5 @@
-//! The streams whose ends or jobs may have changed. So a commit wakes their readers, and costs nothing for the others.
+//! The streams whose ends or jobs may have changed. So a commit wakes their readers, and costs
+//! nothing for the others.
 
 use super::transactions::TransactionEdit;
 use super::{Edit, RowEdit, StreamEdit};
@@ -25,6 +26,8 @@ impl Touched {
             Edit::Stream(StreamEdit::Extent(id, _) | StreamEdit::Insert(id, _)) => ids.push(*id),
             Edit::Queue(edit) => ids.extend(edit.streams()),
             Edit::Transaction(TransactionEdit::Row(_, edit)) => {
+                // The end of a transaction lets readers go on in each stream that it has written
+                // to.
                 if let RowEdit::Whole(Some(before)) = &**edit {
                     ids.extend(before.written().map(|(id, _)| id));
                 }

@@ -1,6 +1,9 @@
-//! The room in a catalog. A head holds the catalog, so each table has a limit in encoded bytes.
+//! The room in a catalog. Each trim of the log writes the whole catalog into one entry, so each
+//! table has a limit in encoded bytes.
 //!
-//! A client with a name may fill only a share of what the others leave, so that it cannot lock them out.
+//! A client with a name may fill only a *share* of what the others leave, so that it cannot lock
+//! them out. With a limit of 1000 bytes, a share of seven eighths, and 200 bytes of other clients,
+//! it may have 700. Only the limit applies to an anonymous client.
 
 use super::{SharedMap, Version, shared};
 use crate::ClientName;
@@ -57,6 +60,7 @@ pub(crate) struct Usage {
     /// The version whose sizes and limits count.
     pub(super) version: Version,
     bytes: usize,
+    /// The bytes that each client with a name has in the table.
     shares: SharedMap<ClientName, usize>,
 }
 
@@ -94,7 +98,7 @@ impl Usage {
         }
     }
 
-    /// Returns how many bytes the share has left of somebody who has `own`.
+    /// Returns how many more bytes fit into the share of somebody who has `own` bytes in the table.
     pub(super) const fn room_beside(&self, own: usize) -> usize {
         let (limit, eighths) = self.version.limits(self.table);
         (limit.saturating_sub(self.bytes - own) * eighths / 8).saturating_sub(own)

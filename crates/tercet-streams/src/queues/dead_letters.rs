@@ -1,5 +1,9 @@
 //! Gives dead jobs up. One entry appends their dead letters and ends them, so each letter is
 //! written once.
+//!
+//! A job is *dead* if a worker has rejected it, or if its attempts are used up. Its *dead letter*
+//! is a record in another topic that describes it. The caller finds dead jobs with
+//! [`DeadJobs::of`], reads their records into a window, and submits [`DeadJobs::request`].
 
 use super::letter::{Ids, Sender};
 use super::{Window, WindowRead};
@@ -18,10 +22,13 @@ pub struct DeadJobs {
     pub owner: ClientName,
     /// The topic for them, if there is one.
     pub target: Option<Name>,
-    /// The page with the jobs.
+    /// The read that fetches the jobs' records.
     pub read: WindowRead,
+    /// The queue and the partition, as the letters name them.
     sender: Sender,
+    /// Whether a letter gets the job's record. Otherwise it only names the job.
     copies_records: bool,
+    /// The jobs in order, as ranges of neighbours in the same state. There is at least one.
     runs: Vec<JobRun>,
 }
 
@@ -46,7 +53,8 @@ impl DeadJobs {
         let all = queue.partition(id).runs().iter();
         let mut dead = all.filter(|run| run.state.dead_since().is_some()).peekable();
         let first = *dead.peek()?;
-        // A page has either records or earlier letters.
+        // A job that was retried may be read from its earlier letter. One read fetches either such
+        // letters or records, so the jobs end where that changes.
         let same_page = dead.take_while(|run| run.letter.is_some() == first.letter.is_some());
         let runs = Vec::from_iter(same_page.take(LETTERS_MAX).cloned());
         let span = runs.last()?.seqs.end - first.seqs.start;

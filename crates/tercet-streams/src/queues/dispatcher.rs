@@ -10,6 +10,12 @@
 //! Its catalog trails the requests in flight. So each of them has a *claim*, a guess of what it
 //! takes. When the leader refuses one, the guesses were wrong, and the dispatcher waits until the
 //! catalog shows all answers.
+//!
+//! A *window* is a range of records of one partition, read into memory. An *acquisition* asks the
+//! leader for jobs in a window, for one worker. A queue's *cursor* is the first record that was
+//! never delivered. The unfinished jobs before it are *pending*, and a *run* is a range of them in
+//! the same state. A *suspect* is a job whose lease ran out, so that it may have crashed its
+//! worker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -87,7 +93,8 @@ pub struct Delivery {
 struct QueueWaiter<W> {
     want: Want,
     worker: W,
-    /// It is dismissed if a catalog with this index has no job for it.
+    /// Set when its wait has ended. It is dismissed as soon as a catalog with this index or a later
+    /// one has no job for it.
     last_index: Option<u64>,
 }
 
@@ -115,6 +122,7 @@ struct Guess {
 struct JobClaim {
     guess: Guess,
     stream_id: u64,
+    /// Whether a suspect is among the pending jobs of the guess.
     takes_suspect: bool,
     /// The index of its entry, once that is known.
     index: Option<u64>,
@@ -138,9 +146,11 @@ struct PollTime {
 /// What the list of a queue's partitions is derived from.
 #[derive(PartialEq, Eq, Default, Debug)]
 struct StreamsSource {
+    /// How many streams the catalog has created, and how many it has deleted.
     stream_counts: (u64, u64),
     /// The number of the partitions in which the queue has a cursor.
     cursors: usize,
+    /// The topic that the queue was created for.
     topic: Option<Name>,
 }
 
@@ -173,8 +183,10 @@ struct WantedJobs {
 #[derive(Debug)]
 pub struct Dispatcher<W, M> {
     queue: ConsumerName,
+    /// The workers that have no acquisition in flight, the oldest first.
     waiting: BTreeMap<WaitTicket, QueueWaiter<W>>,
     in_flight: BTreeMap<WaitTicket, AcquiringWorker<W, M>>,
+    /// The acquisitions that the catalog does not show yet, with or without an answer.
     claims: Vec<JobClaim>,
     open: Option<OpenWindow<M>>,
     /// The fewest records of the next window.
@@ -249,7 +261,9 @@ struct QueueView<'a> {
     catalog: &'a Catalog,
     queue: QueueInfo<'a>,
     settings: QueueSettings,
+    /// The suspects that workers hold. They may keep another suspect from being delivered.
     suspects: HeldSuspects<'a>,
+    /// Whether the catalog can take further pending jobs of this queue.
     has_room: bool,
     log_ms: u64,
 }
@@ -303,6 +317,7 @@ impl<W, M> Dispatcher<W, M> {
     pub fn clean(&mut self, log_ms: u64, is_gone: impl Fn(&W) -> bool) {
         self.waiting.retain(|_, waiter| !is_gone(&waiter.worker));
         if self.open.take_if(|open| open.end_ms <= log_ms).is_some() {
+            // The window was not used up in its time, so the next one is smaller.
             self.window_records = (self.window_records / 2).max(WINDOW_RECORDS_MIN);
         }
     }
@@ -450,6 +465,7 @@ impl<W, M> Dispatcher<W, M> {
         let open = self.open.take()?;
         let window = &open.window;
         let guess = match self.retrying.take() {
+            // With the limit 0, the leader gives a lease only the jobs that it holds already.
             Some(ticket) => Guess { ticket, limit: 0, due: 0..0, cursor: 0 },
             None => {
                 let next = self.next_in(view, window.stream_id);
@@ -488,7 +504,8 @@ impl<W, M> Dispatcher<W, M> {
         let ticket = self.first_for(window.stream_id, &window.stream)?;
         let records = window.records_in(&(first_seq..window.seqs.end));
         let limit = self.waiting[&ticket].want.limit_among(records);
-        // A new window would fill the batch.
+        // The rest of this window has fewer records than the worker wants, and a new window that
+        // begins at its first job would have more.
         let is_short = records.len() < limit as usize
             && window.seqs.start < first_seq
             && window.seqs.end < view.end_of(window.stream_id)?;

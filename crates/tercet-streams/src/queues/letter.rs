@@ -1,10 +1,12 @@
-//! The headers of a dead letter. It ends with those of Kafka (KIP-1191), so that Kafka's tools understand it:
+//! Writes and reads a *dead letter*: the record that describes a job which a queue has given up.
+//! The description is in its headers. They end with those of Kafka (KIP-1191), so that Kafka's
+//! tools understand it:
 //!
 //! ```text
 //!  the job's own │ queue id, stream id, the job's time │ topic, partition, offset, group, count, message
 //! ```
-//! Names are used again after a deletion, and ids are not. The time has a value only if the letter has the whole job.
-//! Release 0.4.0 wrote only Kafka's headers.
+//! Names are used again after a deletion, and ids are not. The time has a value only if the letter
+//! has the whole job. Release 0.4.0 wrote only Kafka's headers.
 
 use std::str::FromStr;
 
@@ -12,6 +14,7 @@ use bytes::Bytes;
 
 use crate::{ConsumerName, Header, JobRun, JobState, Name, NewRecord, StreamRecord, offset_of_seq};
 
+/// The three headers that Tercet adds, and then the six of Kafka.
 const QUEUE_ID: &str = "__dlq.tercet.queue.id";
 const STREAM_ID: &str = "__dlq.tercet.stream.id";
 const TIME: &str = "__dlq.tercet.time.ms";
@@ -47,14 +50,15 @@ fn value_of<T: FromStr>(headers: &[Header], name: &str) -> Option<T> {
 }
 
 impl Sender {
-    /// Returns the letter with a copy of a job of this run.
+    /// Returns the letter with a copy of a job. `run` has the state and the delivery count of the
+    /// job.
     pub(super) fn whole_letter(&self, job: &StreamRecord, run: &JobRun) -> NewRecord {
         let added = self.headers(job.seq, run, Some(job.time_ms));
         let headers = job.headers.iter().cloned().chain(added).collect();
         NewRecord { value: job.value.clone(), key: job.key.clone(), headers, time_ms: None }
     }
 
-    /// Returns the letter that only names a job of this run.
+    /// Returns the letter that only names a job.
     pub(super) fn bare_letter(&self, seq: u64, run: &JobRun) -> NewRecord {
         NewRecord {
             headers: Vec::from(self.headers(seq, run, None)).into(),
@@ -104,8 +108,10 @@ impl DeadLetter {
         let (before, of_kafka) = record.headers.split_last_chunk::<6>()?;
         let topic: Name = value_of(of_kafka, TOPIC)?;
         let stream = topic.partition(value_of(of_kafka, PARTITION)?)?;
+        // Any client can write such headers. The bound keeps sums with the offset from overflowing.
         let offset: u64 = value_of(of_kafka, OFFSET).filter(|offset| *offset < u64::MAX / 4)?;
         let queue = value_of(of_kafka, GROUP)?;
+        // Kafka's offsets count from 0, and sequence numbers from 1.
         let seq = offset + 1;
         let copy_with = |headers: &[Header], time_ms| StreamRecord {
             seq,
@@ -123,13 +129,16 @@ impl DeadLetter {
                 letter.ids = Some(Ids { queue, stream: value_of(added, STREAM_ID)? });
                 letter.copy = value_of(added, TIME).map(|time_ms| copy_with(own, time_ms));
             }
+            // This is a letter of 0.4.0. It counts as a copy if it has a value.
             None if record.value.is_some() => letter.copy = Some(copy_with(before, record.time_ms)),
             None => {}
         }
         Some(letter)
     }
 
-    /// Returns whether the record at its job's place is that job. Without ids, the topic may have been created again.
+    /// Returns whether the record at its job's place is that job. The caller has compared the ids.
+    /// Without ids, the topic may have been created again, so the record must be no younger than
+    /// the letter, and equal to its copy.
     pub(super) fn is_of(&self, record: &StreamRecord) -> bool {
         let is_same = |copy: &StreamRecord| copy.key == record.key && copy.value == record.value;
         self.ids.is_some()

@@ -1,4 +1,5 @@
-//! Retries one page of a queue's dead letters. It appends nothing, so no other reader of the topic
+//! An operator's retry makes the jobs that a queue has given up wait again. It finds them by their
+//! *dead letters*, one page of those at a time. It appends nothing, so no other reader of the topic
 //! notices:
 //!
 //! | the job's record | the job |
@@ -53,15 +54,17 @@ pub struct RetryRequest {
 /// The action for one letter. The numbers are the ids of the jobs' streams.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum LetterPlan {
-    /// It depends on the record at the job's place.
+    /// The record at the job's place must be read first. It may be gone, or be another one.
     Look(u64),
     /// The job waits again, with its own record.
     Revive(u64),
     /// The job waits again, and is read from the letter.
     ReadLetter(u64),
+    /// The job cannot be retried, or it is not done.
     Skip,
 }
 
+/// A letter of the page, with its action.
 #[derive(Debug)]
 struct Planned {
     /// The number of the letter in its own stream.
@@ -77,12 +80,14 @@ pub struct Retry {
     pub topic: Name,
     /// The number there before which the retry ends.
     pub end_seq: u64,
+    /// The catalog at the beginning, on which all plans rest.
     catalog: Catalog,
     queue: ConsumerName,
     /// The read of the page, until that is done.
     unread: Option<WindowRead>,
-    /// The numbers that the page covers, and the queue's letters among them.
+    /// The numbers that the page covers.
     page: Range<u64>,
+    /// The queue's letters among them. Other queues may use the same topic.
     letters: Vec<Planned>,
 }
 
@@ -162,6 +167,7 @@ impl Retry {
         let queue_id = self.queue().id();
         for record in window.records_in(&self.page) {
             let Some(letter) = DeadLetter::of(record) else { continue };
+            // A letter of 0.4.0 has no ids, and a queue of that release has the id 0.
             if letter.queue == self.queue && letter.ids.map_or(0, |ids| ids.queue) == queue_id {
                 let plan = self.plan(&letter);
                 self.letters.push(Planned { seq: record.seq, letter, plan });
@@ -183,7 +189,7 @@ impl Retry {
         let is_compacted = stream.base().is_some() || self.catalog.policy_of(stream).is_some();
         match letter.ids {
             Some(_) if !is_compacted => LetterPlan::Revive(id),
-            // A pass may remove the record before the request is in the log.
+            // A compaction may remove the record before the request is in the log.
             Some(_) if letter.copy.is_some() && self.can_read_letters() => {
                 LetterPlan::ReadLetter(id)
             }
@@ -191,12 +197,13 @@ impl Retry {
         }
     }
 
+    /// Returns whether the cluster's version can store that a job is read from its letter.
     fn can_read_letters(&self) -> bool {
         self.catalog.version().has(Feature::JobMarks)
     }
 
-    /// Leaves the second half of the letters to the next page. Returns `false` if there is only
-    /// one.
+    /// Leaves the second half of the letters to the next page, for a queue that has no room for all
+    /// their jobs. Returns `false` if there is only one.
     pub fn halve(&mut self) -> bool {
         let has_several = self.letters.len() > 1;
         if has_several {
@@ -244,12 +251,13 @@ impl Retry {
         }
         request.retried = request.operations.len() as u64;
         request.more = page.end < self.end_seq;
+        // The first operation marks the page as retried. It fails if another retry has done so.
         let retried = QueueAction::Retried(page, request.retried + request.skipped);
         request.operations.insert(0, self.step(letters_id, retried));
         Ok(request)
     }
 
-    /// Returns a step of the queue in the stream with an id.
+    /// Returns the operation for an action of the queue in the stream with an id.
     fn step(&self, id: u64, action: QueueAction) -> Operation {
         let stream = self.catalog.name_of(id).expect("it was found");
         Operation::of_jobs(&self.queue, (stream, id), action)

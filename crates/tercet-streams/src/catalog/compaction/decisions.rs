@@ -1,4 +1,11 @@
-//! A leader's decisions that begin passes, and append their survivors.
+//! A leader's decisions that begin the compaction of a stream, and append what it keeps.
+//!
+//! A *pass* reads a stream, and copies the latest record of each key (the *survivors*) into a new
+//! internal stream, the next *base*. A client only asks for passes: it stores up to which number it
+//! wants them, and the leader runs them in the background.
+//!
+//! `Draft` is the entry that a leader is making. Its catalog is as of the end of the log, and shows
+//! each change at once.
 
 use crate::catalog::PassStep;
 use crate::format::{BatchContent, Change, Survivors};
@@ -25,6 +32,9 @@ impl Draft<'_> {
                 true => stream.extent.next_seq,
                 false => find_cut(catalog, id, TrimTo::OlderThan(lag))?.first_seq,
             };
+            // The first request adds the state of compaction to the stream, which needs room. It
+            // also starts the compaction of an importing topic, so it is stored even with nothing
+            // to do.
             let is_first = stream.compacted.is_none();
             if wanted_seq > stream.compacted().wanted_seq.max(stream.extent.cut.first_seq)
                 || is_first && stream.is_importing()
@@ -38,7 +48,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Checks that a stream is not both compacted and limited by number. Only a read can count among holes.
+    /// Checks that a stream is not both compacted and limited to a number of records. Compaction
+    /// leaves holes among the numbers, so only a read could count its records.
     pub(crate) fn check_limits(&self, name: &Name) -> Result<(), StreamRefusal> {
         let limited = self
             .catalog()

@@ -1,12 +1,15 @@
-//! The state of a compacted stream. Compaction is a snapshot in an internal stream, followed by a trim:
+//! The state of a compacted stream. Compaction is a snapshot in an internal stream, followed by a
+//! trim:
 //!
 //! ```text
 //!  before   base [k1 . . k2 . k3]  tail [k1 k4 k2 k1 | k5]      a pass reads up to the horizon |
 //!  write    next [.  . . .  . k3         .  k4 k2 k1]           the numbers stay
 //!  switch   next becomes the base, the old base is deleted, and the tail is trimmed to the horizon
 //! ```
-//! The *base* is an internal stream with the same numbers as its owner, whose batches have holes. The *tail* is
-//! the owner's own extent. So cleaning, the index, repair and backups need not know of compaction.
+//! A *pass* does these steps once. It keeps the latest record of each key, and a dot is a hole. The
+//! *base* is an internal stream with the same numbers as its owner, whose batches have holes. The
+//! *tail* is the owner's own extent. So cleaning, the index, repair and backups need not know of
+//! compaction.
 //!
 //! ```text
 //!  base.cut.first_seq  <  base.next_seq  =  horizon  =  tail.cut.first_seq  ≤  tail.next_seq
@@ -42,8 +45,10 @@ pub(crate) struct PassOutcome {
     /// The first number that its base covers, and the records there, trimmed or not.
     pub(crate) first_seq: u64,
     pub(crate) records: u64,
-    /// If tombstones wait for the end of their retention: a horizon, and the log time of its pass. Those before
-    /// it go together, and then the later ones begin to wait. So the catalog needs only one such pair.
+    /// A tombstone is a record that deletes its key, and is itself kept for a while. If some wait
+    /// for the end of that time, this is a horizon with the log time of its pass. The tombstones
+    /// before it are removed together, and only then do the later ones begin to wait. So the
+    /// catalog needs only one such pair.
     pub(crate) tombstones: Option<(u64, u64)>,
     /// The number after the last tombstone that a pass has removed for its age.
     pub(crate) purged_seq: u64,
@@ -58,7 +63,8 @@ pub(crate) enum PassStep {
     Begin(u64),
     /// Deletes the next base.
     Abort,
-    /// Makes the next base the base, with the cut that trims have made meanwhile, and cuts the tail at its end.
+    /// Makes the next base the base, with the cut that trims have made meanwhile, and cuts the tail
+    /// at its end.
     Switch { base: Cut, tail: Cut, outcome: PassOutcome },
 }
 
@@ -194,8 +200,8 @@ impl Catalog {
         Compaction::of(&self.topic_of(stream)?.settings)
     }
 
-    /// Returns that compaction if it runs. An importing topic keeps all records, so that they can be compared with the
-    /// source, until a client asks for its first pass.
+    /// Returns that compaction if it runs. An importing topic keeps all records, so that they can
+    /// be compared with the source, until a client asks for its first pass.
     pub(crate) fn compaction_of(&self, stream: &Stream) -> Option<Compaction> {
         let topic = self
             .topic_of(stream)
@@ -226,7 +232,8 @@ impl Catalog {
         self.configured().map(|(_, stream)| stream).find(|owner| owner.compacted().base == Some(id))
     }
 
-    /// Returns the edit that moves the cut of a stream, if that fits. A trim of the tail deletes the base.
+    /// Returns the edit that moves the cut of a stream, if that fits. A trim of the tail deletes
+    /// the base.
     pub(super) fn edit_for_trim(&self, id: u64, stream: &Stream, cut: Cut) -> Checked<Edit> {
         let old = stream.extent;
         let new = Extent { cut, ..stream.extent };

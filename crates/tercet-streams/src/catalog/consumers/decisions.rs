@@ -1,4 +1,11 @@
 //! A leader's decisions on offsets and groups.
+//!
+//! A *consumer* is a name with offsets. It is also a *group* if Kafka's clients use the name. An
+//! offset that no group has committed is *native*. One name can have both kinds, even from
+//! different clients, but it has one *owner*: the client in whose share of the catalog it counts.
+//!
+//! `Draft` is the entry that a leader is making. Its catalog is as of the end of the log, and shows
+//! each change at once. A *sweep* adds the changes that time has made due.
 
 use std::time::Duration;
 
@@ -13,10 +20,12 @@ use crate::{
     QueueSettings, SettingsReach, StreamRefusal,
 };
 
-/// The size of an entry's changes from which it expires no more offsets. Each repeats the name of its group.
+/// The size of an entry's changes from which it expires no more offsets. Each repeats the name of
+/// its group.
 const EXPIRY_BYTES_MAX: usize = 4 << 20;
 
-/// How long a group without members and offsets stays, so that tools can see and delete it, as in Kafka.
+/// How long a group without members and offsets stays, so that tools can see and delete it, as in
+/// Kafka.
 const EMPTY_KEPT: Duration = Duration::from_mins(10);
 /// The most groups that one sweep changes.
 const SWEPT_MAX: usize = 256;
@@ -36,7 +45,8 @@ impl<'a> Draft<'a> {
         self.catalog().consumers.rows.get(name).map(|row| &row.consumer)
     }
 
-    /// Checks that an offset does not belong to a group with members. They would undo a change, or skip records.
+    /// Checks that an offset does not belong to a group with members. They would undo a change, or
+    /// skip records.
     pub(crate) fn check_no_members(
         &self,
         id: u64,
@@ -47,7 +57,9 @@ impl<'a> Draft<'a> {
         if has_members && is_theirs { Err(StreamRefusal::HasMembers) } else { Ok(()) }
     }
 
-    /// Stores the offset of a consumer that is no member of a group.
+    /// Stores the offset of a consumer that is no member of a group. With `expect_seq`, the old
+    /// offset must be that one, or 0 for none. `purged_seq` is the number before which compaction
+    /// had removed the tombstones, as the consumer has seen it. `None` stands for the present one.
     pub(crate) fn position(
         &mut self,
         id: u64,
@@ -71,13 +83,15 @@ impl<'a> Draft<'a> {
         if new.is_some_and(|(wanted, _)| wanted > next_seq) {
             return Err(StreamRefusal::Future { next_seq });
         }
-        // A reset leaves an offset to its group. Without a group, the flag is only a guess of version 3.
+        // A reset leaves an offset to its group. Without a group, the flag is only a guess of
+        // version 3.
         let is_group = self.consumer(consumer).is_some_and(|known| known.group.is_some());
         let is_of_group = is_group && old.is_some_and(|old| old.is_of_group);
         let new = new.map(|(next_seq, note)| {
             Offset::new(next_seq, note, None, is_of_group).with_purged_seq(purged_seq)
         });
-        self.offset(id, consumer, new, false)
+        let is_commit_of_group = false;
+        self.offset(id, consumer, new, is_commit_of_group)
     }
 
     /// Stores the offset of a group, if the client still has the partition.
@@ -90,8 +104,10 @@ impl<'a> Draft<'a> {
         leader_epoch: Option<u32>,
     ) -> Result<u64, StreamRefusal> {
         self.check_generation(name, generation)?;
-        let new = new.map(|(next_seq, note)| Offset::new(next_seq, note, leader_epoch, true));
-        self.offset(id, name, new, true)
+        let is_of_group = true;
+        let new =
+            new.map(|(next_seq, note)| Offset::new(next_seq, note, leader_epoch, is_of_group));
+        self.offset(id, name, new, is_of_group)
     }
 
     /// Checks that a group has this generation, or with `None` no members.
@@ -108,6 +124,8 @@ impl<'a> Draft<'a> {
         is_current.then_some(()).ok_or(StreamRefusal::OtherGeneration)
     }
 
+    /// Stores or deletes an offset in the stream with an id. With `is_group`, a stored one makes a
+    /// group of its consumer.
     pub(crate) fn offset(
         &mut self,
         id: u64,
@@ -119,7 +137,8 @@ impl<'a> Draft<'a> {
             self.check_kind(name, GroupKind::Classic)?;
         }
         let before = self.catalog().consumers.bytes_of(name);
-        // A deletion is no use, or one that is interrupted would make an idle consumer look busy.
+        // A deletion does not count as a use. Otherwise the deletion of several offsets, if it is
+        // interrupted, would make an idle consumer look busy.
         let is_use = new.is_some();
         let is_native = new.as_ref().is_some_and(|offset| !offset.is_of_group);
         self.change(id, Change::Offset(name.clone(), new));
@@ -135,7 +154,8 @@ impl<'a> Draft<'a> {
         self.consumer(name).and_then(|consumer| consumer.group.clone()).unwrap_or_default()
     }
 
-    /// Checks that a name is not used for both a queue and a group. One that has only settings can become either.
+    /// Checks that a name is not used for both a queue and a group. One that has only settings can
+    /// become either.
     pub(crate) fn check_kind(
         &self,
         name: &ConsumerName,
@@ -160,7 +180,8 @@ impl<'a> Draft<'a> {
         name: &ConsumerName,
         group: Group,
     ) -> Result<(), StreamRefusal> {
-        self.settle(name, Some(group), self.catalog().consumers.bytes_of(name), false)
+        let is_native = false;
+        self.settle(name, Some(group), self.catalog().consumers.bytes_of(name), is_native)
     }
 
     pub(crate) fn configure_group(
@@ -170,11 +191,13 @@ impl<'a> Draft<'a> {
     ) -> Result<(), StreamRefusal> {
         let old = self.group(name);
         let mut settings = changed_settings(&old.settings, changes)?;
+        // The reach of settings is the topics that the client which stored them may use. This sets
+        // it, and says whether the client may make these changes.
         let is_allowed = SettingsReach::settle(&mut settings, &old.settings, changes);
         let topics = self.catalog().queue(name.as_str()).map(|queue| queue.topics());
         let is_in_reach =
             topics.iter().flatten().all(|topic| SettingsReach::of(&settings).has(topic));
-        // The node that was asked has checked both, but a neighbour may have come first.
+        // The node that was asked has checked both, but another client may have come first.
         if !is_allowed || !is_in_reach {
             return Err(QueueRefusal::Outdated.into());
         }
@@ -200,9 +223,10 @@ impl<'a> Draft<'a> {
         self.set_group(name, Group::default())
     }
 
-    /// Records that a consumer is in use, and gives it this group. If it has grown beyond `before` bytes, it
-    /// counts for the client from now on, and must fit into that client's share. But a name has one owner: if
-    /// a group shares it with a native consumer, the smaller of the two does not take it over.
+    /// Records that a consumer is in use, and gives it this group. If it has grown beyond `before`
+    /// bytes, it counts for the client from now on, and must fit into that client's share. But a
+    /// name has one owner: if a group shares it with a native consumer, the smaller of the two does
+    /// not take it over.
     fn settle(
         &mut self,
         name: &ConsumerName,
@@ -225,6 +249,8 @@ impl<'a> Draft<'a> {
             return Ok(());
         }
         let is_mostly_native = 2 * consumers.rows[name].native_bytes > bytes;
+        // `is_native` is the kind of this request. Its client takes over if that kind has most
+        // bytes.
         if new.group.is_none() || is_native == is_mostly_native {
             new.owner = client.clone();
             self.restate(name, &new);
@@ -233,14 +259,17 @@ impl<'a> Draft<'a> {
         fits.then_some(()).ok_or(StreamRefusal::TooManyPositions)
     }
 
+    /// Adds a change that gives a consumer this state, unless it has it.
     fn restate(&mut self, name: &ConsumerName, new: &Consumer) {
         if self.consumer(name) != Some(new) {
             self.change(DEFAULT_ID, Change::Consumer(name.clone(), Some(new.clone())));
         }
     }
 
-    /// Checks that a consumer has no members and has been idle, and perhaps deletes it. A member learns its
-    /// assignment only after it is stored, so it then finds what this request has left.
+    /// Checks that a consumer has no members and has been idle for so long, and deletes it if
+    /// `deletes` is set. Unless `prefixes` is empty, all its topics must begin with one of them. A
+    /// member that joins meanwhile learns its assignment only after that is stored, so it then
+    /// finds what this request has left.
     pub(crate) fn require_idle(
         &mut self,
         name: &ConsumerName,
@@ -269,8 +298,8 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// Removes an idle group, and leaves the offsets of a native consumer with its name. Returns false if the
-    /// entry has no room for all of that.
+    /// Removes an idle group, and leaves the offsets of a native consumer with its name. Returns
+    /// false if the entry has no room for all of that.
     pub(crate) fn expire_group(&mut self, name: &ConsumerName) -> bool {
         let row = &self.catalog().consumers.rows[name];
         let rest = (row.native_bytes > 0).then(|| Consumer { group: None, ..row.consumer.clone() });
@@ -289,7 +318,8 @@ impl<'a> Draft<'a> {
         true
     }
 
-    /// Removes the groups that are idle and whose records are gone, and the members whose record is lost.
+    /// Removes the groups that are idle and whose records are gone, and the members whose record is
+    /// lost.
     pub(super) fn sweep_groups(&mut self, sweep: &Sweep<'_>) {
         let catalog = self.catalog();
         let due = catalog.consumers.rows.iter().filter_map(|(name, row)| {
@@ -329,7 +359,8 @@ impl<'a> Draft<'a> {
             }
             GroupChange::Delete(name, prefixes) => {
                 self.check_generation(name, None)?;
-                self.require_idle(name, Duration::ZERO, true, prefixes)
+                let deletes = true;
+                self.require_idle(name, Duration::ZERO, deletes, prefixes)
             }
         }
     }
@@ -367,8 +398,10 @@ impl Catalog {
         let Sweep { node, lost, .. } = sweep;
         let group = row.consumer.group.as_ref()?;
         if let Some(id) = group.members {
-            // Such a record would keep the log from being cleaned. Its members can join again.
-            // But a node that is down may have it, and `lost` is not updated after a repair.
+            // The record with the members may have no intact copy, and would then keep the log from
+            // being cleaned. It is given up, because the members can join again. `lost` alone does
+            // not prove that: a node that is down may have the record, and `lost` is not updated
+            // after a repair.
             let is_lost = node.has_unrepairable_entry
                 && lost.get(&id).is_some_and(|seqs| seqs.end == self.extent(id).next_seq);
             return is_lost.then(|| GroupSweep::Empty(row.consumer.without_members()));

@@ -1,11 +1,16 @@
-//! Consumers and their offsets. An offset is kept with its stream, and its consumer lists that stream:
+//! Consumers and their offsets. An offset is kept with its stream, and its consumer lists that
+//! stream:
 //!
 //! ```text
 //!  stream 3 "orders"     audit at 7, billing at 120
 //!  consumer "billing"    streams 3 and 4;  a group in generation 12, with its members in stream 9
 //! ```
-//! The members of a group are too large for the catalog. They are the one record of an *internal stream*,
-//! which exists exactly while the group names it. A consumer exists while it has an offset, or is a group.
+//! The members of a group are too large for the catalog. They are the one record of an *internal
+//! stream*, which exists exactly while the group names it. A consumer exists while it has an
+//! offset, or is a group.
+//!
+//! A *group* is a consumer that Kafka's clients use, or a queue. An offset that no group has
+//! committed is *native*.
 
 mod decisions;
 mod offset;
@@ -39,7 +44,9 @@ pub(crate) struct Consumer {
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Group {
+    /// The generation whose members may commit.
     pub(crate) generation: i32,
+    /// The kind of its members, as they name it; empty if it never had any.
     pub(crate) protocol_type: String,
     /// The id of the internal stream with its members, if it has any.
     pub(crate) members: Option<u64>,
@@ -53,6 +60,8 @@ impl Group {
         self.kind == GroupKind::Classic && self.settings.is_empty()
     }
 
+    /// Returns its encoded size: the generation, the protocol type with its length, the id of
+    /// the members' stream, the kind with the settings, and the row of a queue.
     fn bytes(&self) -> usize {
         let settings = self.settings.iter().map(|(name, value)| 3 + name.len() + value.len());
         4 + 2
@@ -101,6 +110,7 @@ impl Consumer {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         out.put_u64_le(self.used_ms);
         put_text(out, self.owner.as_str());
+        // The tag is 0 without a group, 1 for a simple one, and 2 if a kind and settings follow.
         out.put_u8(self.group.as_ref().map_or(0, |group| if group.is_simple() { 1 } else { 2 }));
         if let Some(Group { generation, protocol_type, members, .. }) = &self.group {
             out.put_i32_le(*generation);
@@ -132,7 +142,8 @@ pub(crate) struct ConsumerRow {
     pub(crate) streams: Vec<u64>,
     /// The encoded size of these offsets.
     pub(super) offset_bytes: usize,
-    /// The part of that which no group has committed. It may belong to another client with the same name.
+    /// The part of that which no group has committed. It may belong to another client with the same
+    /// name.
     pub(crate) native_bytes: usize,
 }
 
@@ -250,6 +261,7 @@ impl Catalog {
             (Ok(at), Some(new)) => Some(std::mem::replace(&mut stream.offsets[at].1, new)),
             (Ok(at), None) => Some(stream.offsets.remove(at).1),
             (Err(at), Some(new)) => {
+                // The offset gets a clone of the row's own name, so that both share its memory.
                 let (shared, _) = self.consumers.rows.get_key_value(name).expect("it was noted");
                 stream.offsets.insert(at, (shared.clone(), new));
                 None
@@ -292,8 +304,8 @@ impl Catalog {
         Ok(Edit::All(vec![add, Edit::Consumer(ConsumerEdit::Offset(id, name, new))]))
     }
 
-    /// Returns the edit that changes a consumer, or removes it with its offsets, if that fits. Its internal
-    /// stream and its queue come and go with it.
+    /// Returns the edit that changes a consumer, or removes it with its offsets, if that fits. Its
+    /// internal stream and its queue come and go with it.
     pub(super) fn edit_for_consumer(
         &self,
         name: ConsumerName,

@@ -1,10 +1,19 @@
-//! One stored offset, and its encoding.
+//! One stored offset: the next record that a consumer reads in a stream. Its encoding is:
+//!
+//! ```text
+//!  next_seq (8 bytes) │ length and flags (varint) │ note │ leader epoch (4) │ purged_seq (8)
+//! ```
+//! The last two are there only if their flags are set.
 
 use bytes::{Buf as _, BufMut as _};
 
 use crate::format::{get_number, get_utf8, get_varint, put_varint, varint_bytes};
 use crate::{NOTE_BYTES_MAX, Position};
 
+/// The two flags below the length of the note, in an encoded offset.
+const IS_OF_GROUP: u64 = 1;
+const HAS_EPOCH: u64 = 2;
+const LENGTH_SHIFT: u32 = 2;
 /// The flag of an encoded offset that has a `purged_seq`. It lies above the length of any note.
 const HAS_PURGED_SEQ: u64 = 1 << 20;
 
@@ -20,8 +29,11 @@ pub(crate) struct Offset {
 /// The fields that most offsets leave empty.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 struct Extra {
+    /// The text that the consumer has stored with it.
     note: String,
+    /// The leader epoch that a Kafka client has committed with it.
     leader_epoch: Option<u32>,
+    /// See [`Offset::with_purged_seq`].
     purged_seq: Option<u64>,
 }
 
@@ -32,9 +44,10 @@ impl Offset {
         Self { next_seq, extra, is_of_group }
     }
 
-    /// Notes that the tombstones before `purged_seq` were gone when the consumer began. It never saw the values
-    /// that they deleted, so it does not miss them. A `purged_seq` up to the offset is not stored, because the
-    /// consumer has passed those tombstones.
+    /// Notes that compaction had removed the tombstones (the records that delete a key) before
+    /// `purged_seq` when the consumer began. It never saw the values that they deleted, so it does
+    /// not miss them. A `purged_seq` up to the offset is not stored, because the consumer has
+    /// passed those tombstones.
     pub(crate) fn with_purged_seq(mut self, purged_seq: u64) -> Self {
         if purged_seq > self.next_seq {
             self.extra.get_or_insert_default().purged_seq = Some(purged_seq);
@@ -54,7 +67,8 @@ impl Offset {
         self.extra.as_ref()?.purged_seq
     }
 
-    /// Returns whether it names a record. A negative offset of Kafka does not, and other protocols see none.
+    /// Returns whether it names a record. A negative offset of Kafka does not, and other protocols
+    /// see none.
     pub(crate) const fn is_position(&self) -> bool {
         crate::offset_of_seq(self.next_seq) >= 0
     }
@@ -71,9 +85,11 @@ impl Offset {
     }
 
     fn length_and_flags(&self) -> u64 {
-        let has_epoch = self.leader_epoch().is_some();
-        let flags = u64::from(has_epoch) << 1 | u64::from(self.is_of_group);
-        self.purged_seq().map_or(0, |_| HAS_PURGED_SEQ) | (self.note().len() as u64) << 2 | flags
+        let group_flag = if self.is_of_group { IS_OF_GROUP } else { 0 };
+        let epoch_flag = self.leader_epoch().map_or(0, |_| HAS_EPOCH);
+        let purged_flag = self.purged_seq().map_or(0, |_| HAS_PURGED_SEQ);
+        let length = (self.note().len() as u64) << LENGTH_SHIFT;
+        purged_flag | length | epoch_flag | group_flag
     }
 
     /// Returns the length of its encoding.
@@ -94,10 +110,11 @@ impl Offset {
     pub(crate) fn decode(rest: &mut &[u8]) -> Option<Self> {
         let next_seq = rest.try_get_u64_le().ok()?;
         let length_and_flags = get_varint(rest)?;
-        let note =
-            get_utf8(rest, usize::try_from((length_and_flags & !HAS_PURGED_SEQ) >> 2).ok()?)?;
-        let epoch = (length_and_flags & 2 != 0).then(|| rest.try_get_u32_le()).transpose().ok()?;
-        let offset = Self::new(next_seq, note, epoch, length_and_flags & 1 != 0);
+        let length = (length_and_flags & !HAS_PURGED_SEQ) >> LENGTH_SHIFT;
+        let note = get_utf8(rest, usize::try_from(length).ok()?)?;
+        let has_epoch = length_and_flags & HAS_EPOCH != 0;
+        let epoch = has_epoch.then(|| rest.try_get_u32_le()).transpose().ok()?;
+        let offset = Self::new(next_seq, note, epoch, length_and_flags & IS_OF_GROUP != 0);
         if length_and_flags & HAS_PURGED_SEQ == 0 {
             return Some(offset);
         }

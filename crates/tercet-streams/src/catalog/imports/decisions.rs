@@ -1,4 +1,12 @@
-//! A leader's decisions on the steps of an import.
+//! A leader's decisions on an import, which copies a topic from another cluster with its offsets.
+//! It begins in an unused topic, appends *parts*, and finishes.
+//!
+//! A part has the batches of the source in a range of numbers. It names the number at which the
+//! stream must end so far, so that a repetition doubles no record. A *gap* is a range in which the
+//! source has no records. The next batch covers it, or else empty batches do.
+//!
+//! `Draft` is the entry that a leader is making. Its catalog is as of the end of the log, and shows
+//! each change at once.
 
 use std::borrow::Cow;
 
@@ -47,6 +55,7 @@ impl<'a> Draft<'a> {
             return Err(IN_USE);
         }
         for own in ids {
+            // Only partition 0 stores the name of the source.
             let source = if own == id { source } else { "" };
             self.change(own, Change::Import(ImportChange::Begin(source.into())));
             self.check_room_of(own)?;
@@ -54,6 +63,7 @@ impl<'a> Draft<'a> {
         Ok(id)
     }
 
+    /// Appends a part to the stream with an id, and returns the number at which that ends then.
     fn import(&mut self, id: u64, part: &'a ImportedPart) -> Result<u64, StreamRefusal> {
         let ImportedPart { first_seq, ref batches, next_seq, caught_up } = *part;
         if !self.stream(id).is_importing() {
@@ -69,6 +79,7 @@ impl<'a> Draft<'a> {
             return Err(StreamRefusal::Invalid("the offsets of the batches fall, or are too high"));
         }
         for batch in batches {
+            // A batch covers the gap before it, unless both together have too many numbers.
             if batch.seqs().end - self.stream(id).extent.next_seq > IMPORTED_SEQS_MAX {
                 self.cover_gap(id, batch.seqs().start);
             }
@@ -76,6 +87,8 @@ impl<'a> Draft<'a> {
         }
         self.cover_gap(id, next_seq);
         if let Some(CaughtUp { time_ms, tombstone_ms }) = caught_up {
+            // A client has sent these numbers, and nodes could not decode an entry with far higher
+            // ones.
             let time_ms = time_ms.min(u64::MAX / 4);
             let tombstone_ms = tombstone_ms.min(u64::MAX / 4);
             self.change(
@@ -96,6 +109,8 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// Ends the import of a topic, if its partitions end at `next_seqs`. A repetition passes,
+    /// because it is compared with the ends at which the import was finished.
     fn finish_import(&mut self, name: &Name, next_seqs: &[u64]) -> Result<(), StreamRefusal> {
         let ids = self.catalog().partitions(name);
         let end_of = |id: &u64| {

@@ -5,10 +5,14 @@
 //!                         takes imported batches   takes the records of clients
 //!                         no expiry, no passes     keeps its gaps and its final number
 //! ```
+//! An import keeps the offsets of the source. A *gap* is a range of numbers in which the source has
+//! no records, and a *pass* is one compaction.
+//!
 //! # What must stay true
 //! 1. All partitions of a topic are importing, or none.
 //! 2. An importing stream takes only imported batches, and no other stream takes them.
-//! 3. Each gap is before [`ImportInfo::gap_seq`]. Readers cross it as they cross the holes of an abort.
+//! 3. Each gap is before [`ImportInfo::gap_seq`]. Readers cross it as they cross the holes of an
+//!    abort.
 
 mod decisions;
 
@@ -23,6 +27,7 @@ use crate::{CaughtUp, DEFAULT_ID, ImportInfo, Name};
 pub(crate) enum ImportChange {
     /// Makes it importing, with this [`ImportInfo::source`].
     Begin(Box<str>),
+    /// Stores the importer's note on when the copy was last complete.
     CaughtUp(CaughtUp),
     Finish,
 }
@@ -122,7 +127,8 @@ impl Catalog {
         Ok(Edit::Import(SetImport(id, Some(Box::new(new)))))
     }
 
-    /// Applies the gap in a batch that was just appended to an importing stream. Returns the edit that takes it back.
+    /// Applies the gap in a batch that was just appended to an importing stream. Returns the edit
+    /// that takes it back.
     pub(crate) fn note_gap(&mut self, id: u64, gap_seq: u64) -> Edit {
         let old =
             self.get(id).and_then(|stream| stream.import.as_deref()).expect("it is importing");

@@ -1,4 +1,11 @@
 //! A leader's decisions on idempotent producers.
+//!
+//! Such a producer numbers its records for each stream, and a batch's *sequence* is the number of
+//! its first one. The catalog remembers the last batches. So a new batch is appended, a repetition
+//! gets its first result again, and any other is refused.
+//!
+//! `Draft` is the entry that a leader is making. Its catalog is as of the end of the log, and shows
+//! each change at once.
 
 use crate::catalog::{Feature, ProducerChange, ProducerKey, TransactionKey, Written};
 use crate::format::Change;
@@ -31,7 +38,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Adds the append of a producer. A repetition adds only the earlier result: when this entry is
-    /// committed, the earlier one is, too.
+    /// committed, the earlier one is, too. `find_cut` is only passed on.
     pub(crate) fn add_batch(
         &mut self,
         sequence: Sequence,
@@ -44,8 +51,9 @@ impl<'a> Draft<'a> {
         let count = u32::try_from(append.record_count()).expect("far below 4 billion");
         let id = self.catalog().id_of(stream.as_str());
         let transaction = self.check_batch(append, id).map_err(refuse)?;
-        // A producer that counts on has written to a deleted topic of this name, and would commit
-        // only the rest.
+        // If the catalog knows no batch of the producer in a stream that this batch adds to a
+        // transaction, the sequence must be 0. A producer with a higher one has written to a
+        // deleted topic of this name, and would commit only the rest.
         let begins = transaction.as_ref().is_some_and(|transaction| transaction.adds_stream);
         let known = self.catalog().producers.check(&key, id, sequence, count, begins);
         let checksum = checksum_of(append);
@@ -101,6 +109,7 @@ impl<'a> Draft<'a> {
             return Err(StreamRefusal::SequenceReused);
         }
         match original.checksum {
+            // Without a checksum, the leader compares the records with the original in the log.
             None => self.repeats = Some(RepeatedBatch { stream_id: id, first_seq }),
             stored if stored == checksum => {}
             Some(_) => return Err(StreamRefusal::SequenceReused),
@@ -109,8 +118,9 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// Returns whether a new batch of a stream keeps its checksum. Checksums must not take the room of producers.
-    /// So a table that is nearly full has them only for compacted topics, which soon lose a first attempt.
+    /// Returns whether a new batch of a stream keeps its checksum. Checksums must not take the room
+    /// of producers. So a table that is nearly full has them only for compacted topics: there the
+    /// original records, with which a retry would be compared, may soon be gone.
     fn keeps_checksums(&self, id: u64) -> bool {
         let catalog = self.catalog();
         let is_compacted = || catalog.compaction_of(self.stream(id)).is_some();
@@ -118,7 +128,9 @@ impl<'a> Draft<'a> {
             && (!catalog.producers.is_short_of_room() || is_compacted())
     }
 
-    /// Adds a producer if it is unknown, and then its batch. If it has grown, idle ones must make room.
+    /// Adds a producer if it is unknown, and then its batch. If the table has grown, idle producers
+    /// are forgotten to make room. A producer that is added without a batch is *registered*: it
+    /// must begin each stream with the sequence 0.
     pub(crate) fn admit(
         &mut self,
         key: &ProducerKey,

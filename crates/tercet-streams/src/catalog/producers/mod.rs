@@ -1,12 +1,12 @@
-//! Idempotent producers, as Kafka's clients have them. Each numbers its own records for each stream, and the
-//! catalog remembers its last five batches there, in a *window*:
+//! Idempotent producers, as Kafka's clients have them. Each numbers its own records for each
+//! stream, and the catalog remembers its last five batches there, in a *window*:
 //!
 //! ```text
 //!  the window has   0–1 as records 17–18,   2–4 as records 31–33
 //!  a batch with     5…  is the next one      2–4 is a repetition, and gets 31 again      7… is out of order
 //! ```
-//! The replica's table of requests cannot do this. It changes before a commit, and a truncation could not
-//! bring back a batch that a newer one has displaced.
+//! The replica's table of requests cannot do this. It changes before a commit, and a truncation
+//! could not bring back a batch that a newer one has displaced.
 
 mod decisions;
 mod window;
@@ -27,8 +27,8 @@ use crate::{ClientName, Name, Sequence, StreamRefusal};
 const KEPT_MS: u64 = 24 * 60 * 60 * 1000;
 /// The shorter time that applies when the table is full.
 const KEPT_WHEN_FULL_MS: u64 = 10 * 60 * 1000;
-/// The time that applies in an extended catalog when its own client needs the room. Clients retry a batch
-/// within it, and the retry of a forgotten producer would be appended again.
+/// The time that applies in an extended catalog when its own client needs the room. Clients retry a
+/// batch within it, and the retry of a forgotten producer would be appended again.
 const KEPT_FOR_RETRIES_MS: u64 = 30 * 1000;
 /// A full table has some 100,000 producers, and each refused request would look at all of them.
 const CANDIDATES_MAX: usize = 128;
@@ -40,8 +40,8 @@ pub(crate) type ProducerKey = (ClientName, u64);
 pub(crate) struct Producer {
     /// The log time of its last batch.
     pub(super) used_ms: u64,
-    /// Whether `windows` has each stream that it has ever written to. Otherwise its first batch for a
-    /// stream may have any sequence.
+    /// Whether `windows` has each stream that it has ever written to. Otherwise its first batch for
+    /// a stream may have any sequence.
     pub(super) is_registered: bool,
     /// Its windows, in the order of their streams' ids. Only streams that exist have one.
     pub(super) windows: Vec<BatchWindow>,
@@ -126,12 +126,14 @@ pub(crate) enum ProducerEdit {
 
 /// Returns the size of a producer without its windows in an encoded catalog.
 fn producer_bytes((client, _): &ProducerKey) -> usize {
+    // The client with its length, the id, the last use, the flag, and the number of windows.
     1 + client.as_str().len() + 8 + 8 + 1 + 4
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Producers {
     pub(super) by_key: SharedMap<ProducerKey, Producer>,
+    /// The same producers by the log time of their last use, the idlest first.
     by_age: SharedSet<(u64, ProducerKey)>,
     pub(crate) usage: Usage,
 }
@@ -146,8 +148,9 @@ impl Producers {
         self.by_key.contains_key(key)
     }
 
-    /// Returns the earlier batch with these numbers, or `None` if it is the next one. `stream` is the id
-    /// of its stream, if that exists. With `begins`, a stream without earlier batches needs the sequence 0 in any case.
+    /// Returns the earlier batch with these numbers, or `None` if it is the next one. `stream` is
+    /// the id of its stream, if that exists. With `begins`, a stream without earlier batches needs
+    /// the sequence 0 in any case.
     pub(crate) fn check(
         &self,
         key: &ProducerKey,
@@ -166,7 +169,9 @@ impl Producers {
         }
     }
 
-    /// Returns a producer that may be forgotten at this log time, now that `key` has grown.
+    /// Returns a producer that may be forgotten at this log time, now that `key` has grown. If its
+    /// client has no room, a shorter time applies, and at last the shortest one to the producers of
+    /// that client.
     pub(crate) fn next_to_forget(&self, key: &ProducerKey, log_ms: u64) -> Option<ProducerKey> {
         let older_than = |kept_ms: u64| {
             let older =
@@ -184,8 +189,8 @@ impl Producers {
         (used_ms + KEPT_FOR_RETRIES_MS < log_ms).then(|| oldest.clone())
     }
 
-    /// Returns where to look for a client's idlest producer, each with its last use: the oldest of the table, and in
-    /// case those are all of other clients, some of its own.
+    /// Returns where to look for a client's idlest producer, each with its last use: the oldest of
+    /// the table, and in case those are all of other clients, some of its own.
     fn candidates(&self, client: &ClientName) -> impl Iterator<Item = (u64, &ProducerKey)> {
         let oldest = self.by_age.iter().map(|(used_ms, key)| (*used_ms, key));
         let own = self.by_key.range((client.clone(), 0)..=(client.clone(), u64::MAX));
@@ -193,7 +198,8 @@ impl Producers {
         oldest.take(CANDIDATES_MAX).chain(own.take(CANDIDATES_MAX))
     }
 
-    /// Returns a producer that may be forgotten at this log time, so that idle ones never make the table look full.
+    /// Returns a producer that may be forgotten at this log time, so that idle ones never make the
+    /// table look full.
     pub(crate) fn next_to_sweep(&self, log_ms: u64) -> Option<ProducerKey> {
         let (used_ms, oldest) = self.by_age.first()?;
         (self.is_short_of_room() && used_ms + KEPT_WHEN_FULL_MS < log_ms).then(|| oldest.clone())
@@ -337,7 +343,8 @@ impl CatalogTable for ProducerTable {
             .iter()
             .filter(|(_, producer)| producer.windows.iter().any(is_deleted));
         let edits = writers.map(|(key, old)| {
-            // In a new topic of that name, some clients count on and others begin at 0.
+            // In a new topic of that name, some clients go on with their sequence, and others begin
+            // at 0. So any sequence must pass.
             let mut new = Producer { is_registered: false, ..old.clone() };
             new.windows.retain(|window| !is_deleted(window));
             ProducerEdit::Whole(key.clone(), Some(new))

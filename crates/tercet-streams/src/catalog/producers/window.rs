@@ -1,7 +1,10 @@
-//! The last five batches of one producer in one stream.
+//! A *window*: the last five batches of one producer in one stream. It tells whether a batch is the
+//! next one, a repetition, or out of order. The producer numbers its own records (its *sequence*),
+//! and begins again at 0 with each higher *epoch*.
 //!
-//! A thousand producers on a hundred partitions have 100,000 windows. So an extended catalog stores each
-//! batch as its difference from the next one, in about 30 bytes for all five. Their checksums take 20 more.
+//! A thousand producers on a hundred partitions have 100,000 windows. So an *extended* catalog
+//! (from cluster version 4 on) stores each batch as its difference from the next one, in about 30
+//! bytes for all five. Their checksums take 20 more.
 
 use bytes::{Buf as _, BufMut as _};
 
@@ -12,7 +15,8 @@ use crate::{Name, Sequence, StreamRefusal};
 const BATCHES_KEPT: usize = 5;
 /// Sequences wrap at 2³¹.
 const SEQUENCE_MASK: u32 = u32::MAX >> 1;
-/// The least that a window counts for in an extended catalog. So few need more room for a later batch.
+/// The least that a window counts for in an extended catalog. With that, few windows need more room
+/// for a later batch.
 const BYTES_MIN: usize = 32;
 /// The bits above the epoch of an encoded window say which of its batches have a checksum.
 const CHECKSUMS_SHIFT: u32 = u16::BITS;
@@ -44,7 +48,8 @@ impl Written {
         Some(Self { first, count, first_seq: get_number(rest)?, checksum: None })
     }
 
-    /// Turns the numbers of a batch into their differences from the next batch, and back.
+    /// Turns the numbers of a batch into their differences from the next newer batch. The same call
+    /// turns them back. `first` becomes 0 if the next batch continues this one.
     const fn relative_to(self, next: Option<Self>) -> Self {
         let Some(next) = next else { return self };
         let first = next.first.wrapping_sub(self.count).wrapping_sub(self.first);
@@ -113,7 +118,8 @@ impl BatchWindow {
         oldest_first.fold(0, |bits, batch| bits << 1 | u64::from(batch.checksum.is_some()))
     }
 
-    /// Passes the numbers of the extended encoding to `put`. A count of 0 ends a window that is not full.
+    /// Passes the numbers of the extended encoding to `put`. A count of 0 ends a window that is not
+    /// full.
     fn numbers(&self, mut put: impl FnMut(u64)) {
         put(self.stream);
         put(self.checksum_bits() << CHECKSUMS_SHIFT | u64::from(self.epoch));
@@ -159,6 +165,7 @@ impl BatchWindow {
             let first = get_varint(rest)?.try_into().ok()?;
             let first_seq = get_varint(rest)?;
             *batch = Written { first, count, first_seq, checksum: None }.relative_to(next);
+            // Only corrupt bytes give so high a number, with which sums could overflow.
             next = Some(*batch).filter(|batch| batch.first_seq < u64::MAX / 2);
             next?;
         }

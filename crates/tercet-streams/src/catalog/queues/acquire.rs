@@ -1,11 +1,16 @@
-//! A leader's decision on an acquisition. The sender has read a *window* of records, and the leader
-//! picks among them by the end of its log:
+//! A leader's decision on an *acquisition*: a request for jobs. The sender has read a *window* of
+//! records, and says which of its numbers are *present*: they have a record. The leader picks among
+//! them, by the state of the queue at the end of its log:
 //!
 //! ```text
 //!  seq       3  4  5 │ 6  7  8  9       window 3..10, limit 3
 //!  queue     w  h  w │ new              w waiting and due   h held
 //!  present   ✓  ✓    │    ✓  ✓  ✓       3, 7 and 8 are acquired, 5 is done, and the cursor goes to 9
 //! ```
+//!
+//! Jobs that wait go before new ones, which begin at the *cursor*. A *run* is a range of unfinished
+//! jobs in the same state. The *holder* that gets the jobs is either a *lease*, which stands for
+//! this one request, or a member of a Kafka group.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -24,11 +29,13 @@ use crate::{
 /// The choice of jobs for one acquisition.
 struct Choice<'a> {
     request: &'a Acquisition,
+    /// The changes of the cursor and the jobs, for the entry.
     steps: Steps,
     /// The state that the jobs get.
     held: JobState,
     /// How many more it may take.
     left: u64,
+    /// The jobs that it has taken, each range with its delivery count.
     jobs: Vec<(Range<u64>, u16)>,
 }
 
@@ -83,6 +90,7 @@ impl<'a> Choice<'a> {
             self.drop_missing(&run);
             for part in self.present(&run) {
                 if settings.delivers_alone(run.deliveries) {
+                    // It takes this one job if it has none so far, and no further one in any case.
                     self.left = u64::from(self.jobs.is_empty());
                 }
                 let end = self.take(&part, run.deliveries.saturating_add(1));
@@ -97,6 +105,7 @@ impl<'a> Choice<'a> {
     fn take_new(&mut self, room: u64) {
         let window = &self.request.window;
         let cursor = self.steps.cursor;
+        // The records between the cursor and the window were not read, and must not be skipped.
         if cursor < window.start {
             return;
         }
@@ -146,7 +155,8 @@ impl Draft<'_> {
         let mut takes_new_jobs = false;
         let own = || runs_of_lease(queue, request.holder);
         if own().next().is_some() {
-            // A window that was read for new jobs may have only some of them. The others would wait
+            // The request is a repetition. With the limit 0, its window was read for the jobs of
+            // the lease. Another window may have only some of them, and the others would then wait
             // for the lease to end.
             if request.limit == 0 || own().all(|run| is_inside(&run.seqs, &request.window)) {
                 choice.take_own(queue, id);
@@ -160,6 +170,7 @@ impl Draft<'_> {
         }
 
         let Choice { steps, jobs, .. } = choice;
+        // Nothing would change, so the sender has asked by an older state of the queue.
         if steps.updates.is_empty() && steps.cursor == queue.partition(id).cursor() {
             return Err(QueueRefusal::Outdated.into());
         }
@@ -195,6 +206,7 @@ impl Draft<'_> {
     }
 
     /// Returns whether the request's client becomes the new owner of a queue if it takes new jobs.
+    /// The pending jobs count in the owner's share of the catalog.
     fn would_take_over(&self, queue: QueueInfo<'_>) -> bool {
         self.receipt.client != *queue.owner() && self.version().has(Feature::QueueOwners)
     }

@@ -1,4 +1,11 @@
 //! A leader's decisions on the settings and cursors of queues, and on the jobs that workers hold.
+//!
+//! Each action of a request is checked, and then becomes changes in the entry. `Draft` is the entry
+//! that a leader is making. Its catalog is as of the end of the log, and shows each change at once.
+//!
+//! A queue is stored as a group of the kind `Share`. Its *cursor* in a partition is the first
+//! record that was never delivered, and a *run* is a range of unfinished jobs in the same state.
+//! The *reach* of its settings is the topics that the client which stored them may use.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
@@ -28,8 +35,8 @@ impl Draft<'_> {
         self.catalog().name_of(id).is_some_and(|stream| queue.reach().has(stream.as_str()))
     }
 
-    /// Adds a step of a queue in the stream with an id, and its results. `next` is the operation
-    /// after it.
+    /// Adds an action of a queue in the stream with an id, and its results. `next` is the operation
+    /// after it, which has the dead letters if the action gives jobs up.
     pub(crate) fn step_queue(
         &mut self,
         id: u64,
@@ -68,6 +75,8 @@ impl Draft<'_> {
         Ok(())
     }
 
+    /// Creates a queue with these cursors, each a stream's id and a number. It does nothing if the
+    /// queue exists with the same settings.
     fn create_queue(
         &mut self,
         name: &ConsumerName,
@@ -85,7 +94,8 @@ impl Draft<'_> {
         let mut old = self.group(name);
         let topic = settings.iter().find(|(name, _)| name == QueueSettings::TOPIC);
         if let Some((_, Some(topic))) = topic {
-            // Settings that a neighbour has stored under this name must not apply to the new queue.
+            // A client with rights to other topics may have stored settings under this name. They
+            // must not apply to the new queue.
             if !SettingsReach::of(&old.settings).has(topic) {
                 old.settings.clear();
             }
@@ -98,6 +108,7 @@ impl Draft<'_> {
         self.begin_queue(name, cursors)
     }
 
+    /// Sets those of these cursors that the queue does not have yet.
     fn begin_queue(
         &mut self,
         name: &ConsumerName,
@@ -109,7 +120,8 @@ impl Draft<'_> {
         self.reset_queue(name, &new)
     }
 
-    /// A stream may have been deleted since its id was looked up, and is then left out.
+    /// Forgets the pending jobs in these streams, and sets or removes their cursors. A stream may
+    /// have been deleted since its id was looked up, and is then left out.
     fn reset_queue(
         &mut self,
         name: &ConsumerName,
@@ -138,8 +150,9 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// A held job stays pending even if its record is trimmed. So only its true holder can append
-    /// its results.
+    /// Applies the verdicts of a holder on its jobs. It fails if one of them is done, or is not
+    /// held by it. That also works for a job whose record is trimmed, which stays pending while it
+    /// is held. So only its true holder can append its results.
     fn acknowledge(
         &mut self,
         id: u64,
@@ -187,8 +200,9 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Ends the leases of the members of earlier terms, and those that have run out. Native
-    /// workers' leases end only with `ends_native`.
+    /// Takes jobs back from the Kafka members of earlier terms, and ends the leases that have run
+    /// out. Those of native workers, which do not use Kafka's protocol, end only with
+    /// `ends_native`. It stops when the entry is large: the next sweep goes on.
     pub(super) fn end_leases(&mut self, ends_native: bool) {
         let catalog = self.catalog().clone();
         let log_ms = self.log_ms;
@@ -235,7 +249,7 @@ impl Steps {
                 self.updates.push(Update::Done(run.seqs));
             }
             Verdict::Release(delay) => {
-                // Its worker has survived it.
+                // A suspect is a job that may have crashed its worker. This worker has survived it.
                 let run = JobRun { is_suspect: false, ..run };
                 self.fail(&run, settings, log_ms, delay.unwrap_or(settings.retry_delay));
             }

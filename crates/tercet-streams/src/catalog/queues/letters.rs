@@ -1,4 +1,8 @@
-//! A leader's decisions on dead jobs. The catalog lists no dead letters, but knows between which numbers they are:
+//! A leader's decisions on dead jobs. To *give up* a job ends it, and appends its *dead letter* to
+//! a topic. An operator's *retry* reads those letters, and *revives* their jobs: they wait again.
+//!
+//! The catalog lists no letters. It knows between which numbers the unretried ones of a queue are,
+//! and counts them as the jobs given up (`dead`) minus those retried:
 //!
 //! ```text
 //!  seq   1  2  3 │ 4  5  6  7 │ 8        the topic for dead letters
@@ -78,6 +82,8 @@ impl Draft<'_> {
             steps.updates.push(Update::Done(seqs));
             steps.counted.dead += 1;
         }
+        // The queue has a topic for letters, but these jobs get none. They count as retried, or a
+        // retry would look for their letters in vain.
         if topic.is_none() && queue.settings().dead_letters.is_some() {
             // A retry would look for them in vain.
             steps.counted.retried = steps.counted.dead;
@@ -94,6 +100,7 @@ impl Draft<'_> {
         let letters_id = self.catalog().id_of(topic.as_str());
         let next_seq = letters_id.map_or(1, |id| self.catalog().extent(id).next_seq);
         let are_first = self.queue(name).is_ok_and(|queue| queue.unretried() == 0);
+        // No earlier letter waits, so the next retry can begin at these.
         if let Some(letters_id) = letters_id.filter(|_| are_first) {
             let change = QueueChange::Retried { next_seq, count: 0 };
             self.change(letters_id, Change::Queue(name.clone(), change));
@@ -122,12 +129,14 @@ impl Draft<'_> {
         let mut steps = Steps::of(queue, id);
         for seqs in ranges_of(seqs)?.into_iter().filter(|seqs| partition.is_done(seqs.start)) {
             let job = JobRun { letter, ..JobRun::waiting(seqs) };
+            // The record of the job may have been trimmed since the retry has looked.
             if steps.untrimmed(&job) != job {
                 return Err(QueueRefusal::Outdated.into());
             }
             steps.updates.push(Update::Pending(job));
         }
         let count = steps.updates.len() as u64;
+        // The place of a letter takes as much room in the catalog as a job.
         let items = if letter.is_some() { 2 * count } else { count };
         let free = u64::from(queue.settings().pending_max).saturating_sub(partition.pending);
         if count > free || items > queue.room() {
@@ -163,8 +172,9 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Keeps retries from the dead letters so far. Their jobs may be done: by an earlier queue with this name, after a
-    /// reset, or by a retry while the queue last had this topic for them.
+    /// Counts all dead letters so far as retried, so that no retry takes them. Their jobs may be
+    /// done: by an earlier queue with this name, after a reset, or by a retry while the queue last
+    /// had this topic for them.
     pub(crate) fn retire_dead_letters(&mut self, name: &ConsumerName) {
         let Ok(queue) = self.queue(name) else { return };
         let count = queue.unretried();
@@ -172,14 +182,15 @@ impl Draft<'_> {
         let letters = topic.and_then(|topic| self.catalog().find(topic.as_str()));
         let (id, next_seq) = match letters {
             Some((id, stream)) => (id, stream.extent.next_seq),
+            // There is no topic, and a change must name some stream. Only the count matters.
             None if count > 0 => (DEFAULT_ID, 0),
             None => return,
         };
         self.change(id, Change::Queue(name.clone(), QueueChange::Retried { next_seq, count }));
     }
 
-    /// Lowers the count of dead jobs to the number of records that can still be their letters. That is exact unless
-    /// other writers have records between them.
+    /// Lowers the count of dead jobs to the number of records that can still be their letters. That
+    /// is exact unless other writers have records between them.
     pub(super) fn forget_deleted_letters(&mut self, name: &ConsumerName) {
         let Ok(queue) = self.queue(name) else { return };
         let Some(topic) = queue.settings().dead_letters else { return };

@@ -5,7 +5,12 @@
 //!  before   ·  w  h  · │ new
 //!  after          h       ·  · │ new    a trim before 7: the jobs 2, 5 and 6 are lost
 //! ```
-//! A held job stays, because its worker may still accept it. It is lost if it would have to wait again.
+//! A held job stays, because its worker may still accept it. It is lost if it would have to wait
+//! again.
+//!
+//! The *cursor* (│) is the first record that was never delivered, and a *run* is a range of
+//! unfinished jobs in the same state. `Steps` collects their changes for `Draft`, the entry that
+//! the leader is making.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -63,7 +68,8 @@ fn unfinished(queue: QueueInfo<'_>, id: u64) -> u64 {
 }
 
 impl Draft<'_> {
-    /// [Trims](Self::trim) the stream with an id, with what the queues have there.
+    /// [Trims](Self::trim) the stream with an id. The queues lose the jobs and the dead letters
+    /// that they have among the trimmed records.
     pub(crate) fn trim_with_jobs(&mut self, id: u64, cut: Cut, queues: &QueuesUsing) -> u64 {
         let first_of = |draft: &Self| draft.catalog().seqs_of(draft.stream(id)).start;
         let old_first = first_of(self);
@@ -81,7 +87,7 @@ impl Draft<'_> {
         result
     }
 
-    /// Deletes a topic, with what the queues have there.
+    /// Deletes a topic. The queues lose the jobs and the dead letters that they have there.
     pub(crate) fn delete_topic(&mut self, topic: &Name) {
         let ids = self.catalog().partitions(topic);
         let queues = self.catalog().queues_using(ids.iter().copied());
@@ -112,7 +118,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Ends the new and the waiting jobs that are trimmed, in a stream in which the queue has a cursor.
+    /// Ends the new and the waiting jobs that are trimmed, in a stream in which the queue has a
+    /// cursor.
     fn drop_trimmed_jobs(&mut self, id: u64, name: &ConsumerName) {
         let queue = self.queue(name).expect("it was found");
         let mut steps = Steps::of(queue, id);
@@ -124,7 +131,7 @@ impl Draft<'_> {
         self.make_steps(id, name, steps);
     }
 
-    /// Only counts lost jobs.
+    /// Adds to a queue's total of lost jobs, and changes no job.
     fn count_lost(&mut self, id: u64, name: &ConsumerName, count: u64) {
         let queue = self.queue(name).expect("it was found");
         let had_cursor = queue.has_cursor(id);
@@ -132,12 +139,14 @@ impl Draft<'_> {
         steps.counted.lost = count;
         self.make_steps(id, name, steps);
         if count > 0 && !had_cursor {
-            // Any step gives the queue a cursor, and a deletion must not need the room for that.
+            // The steps have given the queue a cursor. It is removed again, because a deletion must
+            // not need room in the catalog.
             self.change(id, Change::Queue(name.clone(), QueueChange::Reset(None)));
         }
     }
 
-    /// Takes the deleted dead letters from a queue: those that were not retried, and those from which jobs are read.
+    /// Takes the deleted dead letters from a queue: those that were not retried, and those from
+    /// which jobs are read.
     fn drop_deleted_letters(&mut self, name: &ConsumerName) {
         let catalog = self.catalog().clone();
         let queue = catalog.queue(name.as_str()).expect("it was found");

@@ -1,7 +1,12 @@
-//! The table of queues. A queue has a row here exactly while its group has the kind `Share`.
+//! The table of queues. A queue has a row here exactly while the consumer group with its name has
+//! the kind `Share`. That group has its settings.
 //!
-//! Each step of a job is a change in an entry, also an acquisition. So delivery counts are exact, and a new leader
-//! has nothing to load. The invariants, each with its seeded bug:
+//! For each partition the row has a *cursor*: the first record that was never delivered. The
+//! unfinished jobs before it are *pending*, and are stored as *runs*: ranges of jobs in the same
+//! state. An entry states a [`QueueChange`], which each node checks and turns into a [`QueueEdit`].
+//!
+//! Each step of a job is a change in an entry, also an acquisition. So delivery counts are exact,
+//! and a new leader has nothing to load. The invariants, each with its seeded bug:
 //! 1. A job has at most one holder.
 //! 2. Each delivery is committed first, with a higher count than the last.
 //! 3. A done job does not return, unless an operator asks for that.
@@ -34,23 +39,27 @@ use crate::leader::draft::Draft;
 use crate::leader::sweep::Sweep;
 use crate::{ClientName, ConsumerName, JobRun, LetterPlace, QueueTotals};
 
-/// What a pending job and a partition count for among the offsets. A job is charged when it is first acquired, and
-/// as if it were a run of its own, so that no acknowledgement needs room. The place of its letter is a further item.
+/// The bytes that a pending job or a partition counts for in the table of offsets. A job is charged
+/// when it is first acquired, and as if it were a run of its own, so that no acknowledgement needs
+/// room. A job that is read from its dead letter counts twice.
 const ITEM_BYTES: usize = 32;
 /// The most bytes of a row without its partitions. They count for its group.
 pub(super) const ROW_BYTES: usize = 144;
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Queue {
-    /// The log time of its creation, which tells it from earlier queues with its name. It is 0 if it is older than
-    /// cluster version 6.
+    /// The log time of its creation, which tells it from earlier queues with its name. It is 0 if
+    /// it is older than cluster version 6.
     id: u64,
-    /// The client in whose share its partitions and jobs count: the last one that took new jobs, or else its creator.
+    /// The client in whose share its partitions and jobs count: the last one that took new jobs, or
+    /// else its creator.
     owner: ClientName,
+    /// How many jobs it has accepted, redelivered, given up, retried and lost so far.
     totals: QueueTotals,
     retried: RetryCursor,
     /// The number after its last dead letter, if that was written in cluster version 6.
     letters_end: Option<u64>,
+    /// Its cursors and pending jobs, by the ids of the streams.
     partitions: SharedMap<u64, QueuePartition>,
     /// The pending jobs of all partitions.
     jobs: JobCounts,
@@ -69,6 +78,7 @@ pub(crate) struct Queues {
     rows: SharedMap<ConsumerName, Queue>,
     /// The pending jobs alone. They have a limit of their own, which leaves room for offsets.
     usage: Usage,
+    /// The number of the dead jobs of all queues that wait for their dead letters.
     dead: u64,
 }
 
@@ -96,6 +106,7 @@ impl QueueTotals {
     }
 
     fn plus(self, other: Self) -> Self {
+        // The bound keeps each total within what `get_small_varint` decodes.
         let sum = |at: usize| (self.numbers()[at] + other.numbers()[at]).min(u64::MAX / 4);
         Self::from_numbers(std::array::from_fn(sum))
     }
@@ -119,7 +130,8 @@ pub(crate) enum QueueChange {
     Jobs { cursor: u64, updates: Vec<Update>, counted: QueueTotals },
     /// Forgets the partition, and begins it again if there is a cursor.
     Reset(Option<u64>),
-    /// Retries have looked at the stream's dead letters before this one, and have taken so many more.
+    /// Retries have looked at the stream's dead letters before this one, and have taken so many
+    /// more.
     Retried { next_seq: u64, count: u64 },
     /// The queue counts for this client from now on.
     Owner(ClientName),
@@ -330,7 +342,8 @@ impl Catalog {
         })
     }
 
-    /// Cuts the queues down to the records that a recovery has kept. Later numbers are used again.
+    /// Cuts the queues down to the records that a recovery has kept, because later numbers are used
+    /// again. `new_id` gives the id that a stream has after the recovery.
     pub(crate) fn cut_queues(&mut self, new_id: impl Fn(u64) -> u64) {
         for (name, queue) in &self.queues.rows.clone() {
             for (id, old) in &queue.partitions {
@@ -509,7 +522,8 @@ impl CatalogTable for QueueTable {
     }
 
     fn sweep(&self, draft: &mut Draft<'_>, sweep: &Sweep<'_>) {
-        // No lease ends in the first seconds of a leader.
+        // A new leader ends no native worker's lease in its first seconds. It uses those sweeps to
+        // count the jobs that were deleted without being counted.
         if !sweep.ends_leases {
             draft.count_earlier_losses();
         }

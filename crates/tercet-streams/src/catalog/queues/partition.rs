@@ -6,6 +6,10 @@
 //!           └──┘     └┘      ▲ cursor       two runs, and three pending jobs
 //! ```
 //! A job that stays held takes one place, however far the cursor moves on.
+//!
+//! The jobs before the cursor that are not done are *pending*. A *run* is a range of pending jobs
+//! that are alike. An entry states [`Update`]s. They become a [`Splice`], which replaces a part of
+//! the list of runs and can be taken back.
 
 use std::ops::Range;
 
@@ -24,6 +28,7 @@ pub struct QueuePartition {
     pub(super) cursor: u64,
     /// They are in order and before the cursor. Equal neighbours are joined.
     pub(super) runs: Vec<JobRun>,
+    /// The number of the jobs in `runs`.
     pub(super) pending: u64,
 }
 
@@ -187,8 +192,10 @@ impl QueuePartition {
             return Splice { cursor, at: 0..0, runs: Vec::new() };
         };
         let last = updates.last().unwrap_or(first);
+        // These are the runs that overlap the updates or touch them, and so may be split or joined.
         let at = self.runs.partition_point(|run| run.seqs.end < first.seqs().start)
             ..self.runs.partition_point(|run| run.seqs.start <= last.seqs().end);
+        // Of those, the parts stay that no update names.
         let kept = self.runs[at.clone()].iter().flat_map(|run| {
             gaps(run.seqs.clone(), updates, Update::seqs).map(|seqs| run.part(seqs))
         });
@@ -206,6 +213,7 @@ impl QueuePartition {
         let added = count(&runs);
         let runs = Vec::from_iter(self.runs.splice(at, runs));
         self.pending = self.pending + added - count(&runs);
+        // This frees the capacity of the list.
         if self.runs.is_empty() {
             self.runs = Vec::new();
         }

@@ -1,4 +1,9 @@
-//! Views of the queues in a catalog.
+//! Read-only views of the queues in a catalog: their settings, their jobs, and the room that they
+//! have left.
+//!
+//! A queue's *cursor* in a partition is the first record that was never delivered. The unfinished
+//! jobs before it are *pending*. A *dead* job stays pending until it is *given up*: its *dead
+//! letter* is then appended to a topic, from which an operator can retry it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
@@ -10,7 +15,8 @@ use crate::{
     StreamInfo,
 };
 
-/// The room among the offsets that jobs leave free, so that the offsets which are there can still grow.
+/// The room among the offsets that jobs leave free, so that the offsets which are there can still
+/// grow.
 const OFFSETS_RESERVE_BYTES: usize = 64 << 10;
 /// How long a job may be dead before its missing dead letter is an obstacle, in milliseconds.
 const DEAD_LETTER_TIMEOUT_MS: u64 = 10_000;
@@ -56,7 +62,8 @@ impl<'a> QueueInfo<'a> {
         SettingsReach::of(self.stored_settings())
     }
 
-    /// Returns the client in whose share it counts: the last one that took new jobs, or else its creator.
+    /// Returns the client in whose share it counts: the last one that took new jobs, or else its
+    /// creator.
     pub const fn owner(&self) -> &'a ClientName {
         &self.row.owner
     }
@@ -109,9 +116,11 @@ impl<'a> QueueInfo<'a> {
         self.partitions().map(|(id, _)| streams[&id].name.split().0).chain(named).collect()
     }
 
-    /// Returns whether a client with these prefixes may read all of its topics, and its settings are no neighbour's.
+    /// Returns whether a client with these prefixes may read all of its topics. Its settings must
+    /// not come from a client with rights only to other topics.
     pub fn is_visible_to(&self, prefixes: &[String]) -> bool {
         let may_read = |topic: &str| prefixes.iter().any(|prefix| topic.starts_with(prefix));
+        // Only a client that may read all topics has the empty prefix.
         may_read("") || self.topics().into_iter().all(may_read) && self.reach().meets(prefixes)
     }
 
@@ -126,15 +135,16 @@ impl<'a> QueueInfo<'a> {
         if retried.stream_id == id { retried.next_seq } else { 0 }
     }
 
-    /// Returns the numbers between which its unretried letters are, if the stream with an id is its topic for them.
-    /// Any others are copies that somebody has appended.
+    /// Returns the numbers between which its unretried letters are, if the stream with an id is its
+    /// topic for them. Any others are copies that somebody has appended.
     pub(crate) fn letters_in(&self, id: u64) -> Range<u64> {
         let start = self.retried_before(id);
         let end = self.row.letters_end.unwrap_or(u64::MAX);
         start..if self.unretried() > 0 { end } else { start }
     }
 
-    /// Returns the number of its dead jobs that were not retried. Those whose dead letters are deleted do not count.
+    /// Returns the number of its dead jobs that were not retried. Those whose dead letters are
+    /// deleted do not count.
     pub const fn dead(&self) -> u64 {
         self.row.jobs.dead + self.unretried()
     }
@@ -165,13 +175,15 @@ impl<'a> QueueInfo<'a> {
         partitions.flat_map(|(_, partition)| partition.runs()).filter_map(|run| run.letter)
     }
 
-    /// Returns how many more pending jobs the catalog has room for. Like a client, a queue leaves a part to others.
+    /// Returns how many more pending jobs the catalog has room for.
     pub(crate) fn room(&self) -> u64 {
         self.room_for(self.owner())
     }
 
     /// Does the same for jobs that would count for this client.
     pub(super) fn room_for(&self, client: &ClientName) -> u64 {
+        // Three bounds apply: the client's share of the table of jobs, such a share for this queue
+        // alone, and the client's share of the table of offsets, in which jobs count, too.
         let jobs = &self.catalog.queues.usage;
         let of_offsets = self.catalog.consumers.usage.room_of(client);
         let bytes = jobs.room_of(client).min(jobs.room_beside(self.row.job_bytes()));

@@ -1,5 +1,9 @@
-//! The steps of jobs in one partition, while a leader collects them for an entry. No job waits without its record:
-//! one whose record is trimmed ends here, and counts as lost.
+//! The steps of jobs in one partition, while a leader collects them for an entry. No job waits
+//! without its record: one whose record is trimmed ends here, and counts as lost.
+//!
+//! A *step* gives some jobs a new state, or ends them. It takes them as a *run*: a range of
+//! unfinished jobs in the same state. The caller begins with [`Steps::of`], adds steps, and passes
+//! them to `make_steps`, which makes one change of the entry from them.
 
 use std::time::Duration;
 
@@ -10,8 +14,11 @@ use crate::leader::draft::Draft;
 use crate::{ConsumerName, JobRun, JobState, LEASE_MAX, QueueSettings, QueueTotals};
 
 pub(super) struct Steps {
+    /// The first record that was never delivered, after these steps.
     pub(super) cursor: u64,
+    /// The new states, in any order.
     pub(super) updates: Vec<Update>,
+    /// What the steps add to the totals of the queue.
     pub(super) counted: QueueTotals,
     /// The cursor before these steps.
     old_cursor: u64,
@@ -30,6 +37,7 @@ impl Steps {
 
     /// Returns the jobs of a run that no trim has reached. There may be none.
     pub(super) fn untrimmed(&self, run: &JobRun) -> JobRun {
+        // Such a job is read from its dead letter, and does not need its own record.
         if run.letter.is_some() {
             return run.clone();
         }
@@ -50,8 +58,8 @@ impl Steps {
         self.updates.push(Update::Done(run.seqs.clone()));
     }
 
-    /// Moves the cursor past the trimmed records. A queue that had no cursor has not lost them here: either they
-    /// were never its jobs, or their trim has counted them.
+    /// Moves the cursor past the trimmed records. A queue that had no cursor has not lost them
+    /// here: either they were never its jobs, or their trim has counted them.
     pub(super) fn pass_trimmed(&mut self, queue: QueueInfo<'_>, id: u64) {
         let trimmed = self.first_seq.saturating_sub(self.cursor);
         self.cursor += trimmed;

@@ -1,14 +1,26 @@
-//! A leader's decisions on transactions. The rules:
-//! 1. Only the instance that holds a transactional id appends, sends offsets, or ends its transaction.
+//! A leader's decisions on transactions.
+//!
+//! A producer names itself by a *transactional id*. Each start of it is an *instance*: a producer
+//! id with an epoch. The latest one *holds* the transactional id, and the earlier ones are
+//! *fenced*: their requests are refused. Versions 1 and 2 are those of Kafka's protocol for
+//! transactions. `Draft` is the entry that a leader is making. Its catalog is as of the end of the
+//! log, and shows each change at once.
+//!
+//! The rules:
+//! 1. Only the instance that holds a transactional id appends, sends offsets, or ends its
+//!    transaction.
 //! 2. A new instance aborts what the one before has left open.
 //! 3. A batch or an offset needs an open transaction.
 //! 4. A commit moves the offsets in its own entry, and an abort drops them.
 //! 5. A request is refused if its producer has used another connection since its own was opened.
 //! 6. The leader aborts a transaction at its timeout, and fences its producer.
 //! 7. A restore or a recovery fences all producers: records of their transactions may be lost.
-//! 8. A commit skips an offset if one that was sent later is stored already, or if it was deleted since.
-//! 9. In version 2, the end of a transaction raises the epoch, so that none of its requests changes a later one.
-//! 10. The previous epoch may repeat that end with the same outcome, which raises nothing. A timeout is an abort.
+//! 8. A commit skips an offset if one that was sent later is stored already, or if it was deleted
+//!    since.
+//! 9. In version 2, the end of a transaction raises the epoch, so that none of its requests changes
+//!    a later one.
+//! 10. The previous epoch may repeat that end with the same outcome, which raises nothing. A
+//!     timeout is an abort.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,17 +39,20 @@ use crate::{
     TransactionPhase, TransactionRefusal, TransactionRequest, TransactionStep,
 };
 
-/// The highest epoch that an instance gets. Kafka's protocol has one more, which is needed to fence it.
+/// The highest epoch that an instance gets. Kafka's protocol has one more, which is needed to fence
+/// it.
 const EPOCH_MAX: u16 = i16::MAX.cast_unsigned() - 1;
-/// The room that new ids must leave for open transactions. It is small, so that a table which refuses a new id is
-/// also full enough to forget idle ones early.
+/// The room that new ids must leave for open transactions. It is small, so that a table which
+/// refuses a new id is also full enough to forget idle ones early.
 const RESERVED_BYTES: usize = 48 << 10;
 
 /// A change of a stored offset, which supersedes pending ones.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Superseding {
-    /// A transaction has committed an offset of this rank.
+    /// A transaction has committed an offset of this rank. One that was sent later has a higher
+    /// rank.
     Commit(u32),
+    /// An offset was stored outside of a transaction.
     Store,
     Deletion,
 }
@@ -92,14 +107,16 @@ impl Draft<'_> {
         instance: ProducerEpoch,
     ) -> Result<TransactionState, TransactionRefusal> {
         let state = self.transaction(key).ok_or(TransactionRefusal::UnknownId)?.state;
+        // The cluster's generation changes with a restore or a recovery (rule 7).
         if state.generation != self.generation {
             return Err(TransactionRefusal::Fenced(TransactionPhase::Recovered));
         }
         (state.holder == instance).then_some(state).ok_or(TransactionRefusal::Fenced(state.phase))
     }
 
-    /// Returns the use that follows the last one, unless the request may be a delayed one. Its client would
-    /// have repeated it on another connection, after this one was opened.
+    /// Checks rule 5 for a request on the connection `over`, and returns what to store as the last
+    /// use. If another connection was used after this one was opened, the request may be a delayed
+    /// one that its client has repeated there.
     fn next_use(
         &self,
         last: LastUse,
@@ -154,6 +171,9 @@ impl Draft<'_> {
         fits.then_some(()).ok_or_else(|| NoEntry::unnamed(TransactionRefusal::TooMany))
     }
 
+    /// Gives a transactional id to a new instance, which is the result of the request, and admits
+    /// it to the table of idempotent producers. `holds` is the instance that asks, if a running
+    /// producer wants its next epoch.
     fn init(
         &mut self,
         key: &TransactionKey,
@@ -210,7 +230,8 @@ impl Draft<'_> {
         let mut state = self.held_by(key, by).map_err(NoEntry::unnamed)?;
         state.last_control = self.next_use(state.last_control, over).map_err(NoEntry::unnamed)?;
         let mut ids = BTreeSet::new();
-        // The batch for `default` is refused instead, because only that response has room for the reason.
+        // The batch for `default` is refused instead, because only that response has room for the
+        // reason.
         for name in streams.iter().filter(|name| !name.is_default()) {
             let id = self.catalog().id_of(name.as_str());
             ids.insert(id.ok_or(StreamRefusal::NotFound).map_err(NoEntry::of(name))?);
@@ -223,6 +244,7 @@ impl Draft<'_> {
 
     /// Adds streams that an open transaction lacks.
     fn add_ids(&mut self, key: &TransactionKey, ids: Vec<u64>) -> Result<(), StreamRefusal> {
+        // A stream gets the number of its last abort marker when a transaction first adds it.
         let growing =
             Vec::from_iter(ids.iter().copied().filter(|id| self.stream(*id).aborted_seq == 0));
         if !ids.is_empty() {
@@ -254,7 +276,8 @@ impl Draft<'_> {
         for sent in offsets {
             let id = self.check_sent_offset(sent).map_err(NoEntry::of(&sent.stream))?;
             let of = (id, group.clone());
-            let mut offset = Offset::new(sent.next_seq, &sent.note, sent.leader_epoch, true);
+            let is_of_group = true;
+            let mut offset = Offset::new(sent.next_seq, &sent.note, sent.leader_epoch, is_of_group);
             if let Some(rank) = self.highest_rank_beside(key, &of) {
                 offset = offset.ranked_after(rank);
             }
@@ -308,7 +331,8 @@ impl Draft<'_> {
         self.supersede(changed);
     }
 
-    /// Supersedes pending offsets. Each change copies its transaction, so a transaction gets only one.
+    /// Supersedes pending offsets. Each change copies its transaction, so a transaction gets only
+    /// one.
     pub(crate) fn supersede(&mut self, changed: BTreeMap<(u64, ConsumerName), Superseding>) {
         let mut changes = BTreeMap::<_, Vec<_>>::new();
         for (of, by) in changed {
@@ -343,7 +367,8 @@ impl Draft<'_> {
         let mut state = self.held_by(key, by)?;
         state.last_control = self.next_use(state.last_control, over)?;
         if state.phase == outcome(commits) {
-            // A repetition is stored, too. Otherwise a delayed one on an older connection could still pass.
+            // A repetition is stored, too. Otherwise a delayed one on an older connection could
+            // still pass.
             self.set_state(key, state);
             return Ok(());
         }
@@ -353,7 +378,8 @@ impl Draft<'_> {
         self.conclude(key, state, commits)
     }
 
-    /// Returns the state of a transactional id, if the last thing that happened to it was the end of this epoch.
+    /// Returns the state of a transactional id, if the last thing that happened to it was the end
+    /// of this epoch.
     fn ended_by(&self, key: &TransactionKey, by: ProducerEpoch) -> Option<TransactionState> {
         let state = self.transaction(key)?.state;
         (state.generation == self.generation && state.previous == Some(Previous::End(by)))
@@ -444,7 +470,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Aborts an open transaction against the will of its producer, which must not go on with the rest of it.
+    /// Aborts an open transaction against the will of its producer, which must not go on with the
+    /// rest of it.
     pub(super) fn abort_and_fence(&mut self, key: &TransactionKey, phase: TransactionPhase) {
         let old = self.transaction(key).expect("it is open").state;
         let may_go_on = phase == TransactionPhase::TimedOut;
@@ -468,7 +495,8 @@ impl Draft<'_> {
         self.transaction(key).is_some_and(|transaction| transaction.streams.contains_key(&id))
     }
 
-    /// Returns whether an open transaction has added the stream with an id, and a record there is older than it.
+    /// Returns whether an open transaction has added the stream with an id, and the record `seq`
+    /// there is older than it. Its first number there is 0 until it has written.
     pub(crate) fn is_before_transaction(&self, key: &TransactionKey, id: u64, seq: u64) -> bool {
         let added = self.transaction(key).and_then(|transaction| transaction.streams.get(&id));
         added.is_some_and(|first_seq| !(1..=seq).contains(first_seq))
@@ -513,8 +541,9 @@ impl Draft<'_> {
         fits.then_some(()).ok_or(TransactionRefusal::TooMany.into())
     }
 
-    /// Returns whether a trim that keeps so many numbers could keep fewer records. Only a read could count
-    /// those, which would block the leader.
+    /// Returns whether the last `count` numbers of a stream may have holes, or records that are
+    /// aborted or still may be. A trim that keeps so many numbers would then keep fewer records.
+    /// Only a read could count those, which would block the leader.
     pub(crate) fn may_be_aborted(&self, id: u64, count: u64) -> bool {
         let stream = self.stream(id);
         let cut_seq = stream.extent.next_seq.saturating_sub(count);

@@ -1,4 +1,8 @@
-//! The bytes of a transaction, in an entry and in a catalog.
+//! The bytes of a transaction, in an entry and in a catalog. An entry has one change of a
+//! transactional id. A catalog has the number after each stream's last abort marker, and then all
+//! transactional ids.
+//!
+//! An *instance* is a producer id with an epoch. The *holder* is the one that may use the id now.
 
 use bytes::{Buf as _, BufMut as _};
 
@@ -17,9 +21,12 @@ const PHASES: [TransactionPhase; 7] = {
 };
 
 impl TransactionState {
+    /// The two instances, the flags (counted with the second), the generation, the timeout, the
+    /// phase, and two numbers each for its beginning and for the two last uses.
     pub(super) const BYTES: usize = 10 + 11 + 8 + 4 + 1 + 6 * 8;
 
     fn encode(&self, out: &mut Vec<u8>) {
+        // Without a previous instance, the holder fills its place, so that the size is fixed.
         let (kind, previous) = match self.previous {
             None => (0, self.holder),
             Some(Previous::Init(instance)) => (1, instance),
@@ -29,6 +36,7 @@ impl TransactionState {
             out.put_u64_le(instance.producer());
             out.put_u16_le(instance.epoch());
         }
+        // The low two bits have the kind of `previous`, and those above them have `uses`.
         out.put_u8(kind | (self.uses as u8) << 2);
         out.put_u64_le(self.generation);
         out.put_u32_le(self.timeout_ms);

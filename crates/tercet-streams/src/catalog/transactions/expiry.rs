@@ -1,7 +1,8 @@
 //! Aborts late transactions, and chooses the transactional ids to forget.
 //!
-//! Flink takes a new id for each task and checkpoint, and needs only the latest again. Such ids must not displace
-//! those of other programs, even without tokens. So ids that differ only in their digits form a *series*:
+//! Flink takes a new id for each task and checkpoint, and needs only the latest again. Such ids
+//! must not displace those of other programs, even without tokens. So ids that differ only in their
+//! digits form a *series*:
 //!
 //! ```text
 //!  job-0-1  job-1-1  job-0-2  …  job-1-2600     the longest series loses its oldest ids first
@@ -31,13 +32,16 @@ struct Idle<'a> {
     key: &'a TransactionKey,
     age: Duration,
     bytes: usize,
+    /// Whether it has had several transactions. Such an id is in no series.
     is_reused: bool,
     /// The number of newer ids in its series, if that is [`NEWEST_KEPT`] or more.
     newer: Option<usize>,
 }
 
 impl Transactions {
-    /// Returns the ids to forget at a log time.
+    /// Returns the ids to forget at a log time. Up to three quarters of the table's limit, those
+    /// are the ids that were idle for [`KEPT`]. Beyond that the shorter times apply, until the
+    /// table is down to two thirds.
     fn expired(&self, log_ms: u64) -> Vec<TransactionKey> {
         let idle =
             self.by_key.iter().filter(|(_, row)| !row.state.is_open()).map(|(key, row)| Idle {
@@ -94,6 +98,7 @@ impl Draft<'_> {
         let table = &self.catalog().transactions;
         let late =
             table.by_key.iter().filter(|(_, row)| row.state.is_open()).filter_map(|(key, row)| {
+                // The cluster was restored or recovered since, so records of it may be lost.
                 if row.state.generation != self.generation {
                     return Some((key.clone(), TransactionPhase::Recovered));
                 }

@@ -1,14 +1,18 @@
-//! The transactional ids, each with the instance that holds it and its open transaction.
+//! The table of transactional ids. A producer names itself by such an id, and each start of it is
+//! an *instance*: a producer id with an epoch. A row has the instance that holds the id, and its
+//! open transaction.
 //!
-//! A transaction's records are appended at once. It is known in each stream by its first number there:
+//! A transaction's records are appended at once. It is known in each stream by its first number
+//! there:
 //!
 //! ```text
 //!  seq      1    2    3    4     5    6    7
 //!           A    B    A    ✗B    -    C    -       A is committed, B is aborted, C is open, - is in none
 //!                                     ▲ the stable end
 //! ```
-//! A commit only removes the transaction from this table. An abort also appends a *marker* (✗) to each stream,
-//! by which readers know what to skip (`read/aborts.rs`). So the table holds nothing of ended transactions.
+//! A commit only removes the transaction from this table. An abort also appends a *marker* (✗) to
+//! each stream, by which readers know what to skip (`read/aborts.rs`). So the table holds nothing
+//! of ended transactions.
 
 pub(super) mod decisions;
 mod encoding;
@@ -32,7 +36,8 @@ use crate::{ClientName, ConsumerName, ProducerEpoch, TransactionInfo, Transactio
 /// Each client has its own transactional ids, so that it cannot fence the producers of another.
 pub(crate) type TransactionKey = (ClientName, Arc<str>);
 
-/// The last request of one kind that an instance has sent. It is all zeros before the first.
+/// The last request of one kind that an instance has sent. It tells a delayed request on an older
+/// connection from a new one. It is all zeros before the first.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct LastUse {
     /// The id of its connection.
@@ -41,7 +46,8 @@ pub(crate) struct LastUse {
     pub(crate) index: u64,
 }
 
-/// The instance before the holder, by the request that it may repeat. Its answer may have been lost.
+/// The instance before the holder, with the kind of request that ended its turn. It may repeat that
+/// request, because the answer may have been lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Previous {
     Init(ProducerEpoch),
@@ -65,21 +71,24 @@ pub(crate) struct TransactionState {
     /// It is forgotten when the holder opens a transaction.
     pub(crate) previous: Option<Previous>,
     pub(crate) uses: Uses,
-    /// The generation of the cluster in which the holder was initialised.
+    /// The generation of the cluster in which the holder was initialised. A restore or a recovery
+    /// begins a new one.
     pub(crate) generation: u64,
     pub(crate) timeout_ms: u32,
     pub(crate) phase: TransactionPhase,
     /// When it entered that phase: in log time, and in milliseconds since 1970.
     pub(crate) since_ms: (u64, u64),
-    /// Clients send offsets on another connection than the requests that open and end a transaction.
+    /// The last request that opened, extended or ended a transaction.
     pub(crate) last_control: LastUse,
+    /// The last request with offsets. Clients send those on another connection.
     pub(crate) last_offsets: LastUse,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Transaction {
     pub(crate) state: TransactionState,
-    /// The ids of the streams that were added, each with the first number that it has written there, or 0.
+    /// The ids of the streams that were added, each with the first number that it has written
+    /// there, or 0.
     pub(crate) streams: BTreeMap<u64, u64>,
     /// The offsets that wait for the commit, by the id of their stream and their group.
     pub(crate) offsets: BTreeMap<(u64, ConsumerName), Offset>,
@@ -91,9 +100,11 @@ pub(crate) enum TransactionChange {
     Forget,
     /// Unless the new phase is open, the streams and the offsets are dropped.
     State(Box<TransactionState>),
+    /// Lets the open transaction write to the streams with these ids.
     Add(Vec<u64>),
     /// Its first batch in the stream with an id begins with this number.
     Write(u64, u64),
+    /// Adds or replaces offsets that wait for the commit.
     Offsets(Vec<((u64, ConsumerName), Offset)>),
 }
 
@@ -219,6 +230,7 @@ impl Transactions {
                 if let Some(new @ 1..) = new {
                     self.firsts.insert_mut((id, new));
                 }
+                // A stream takes 16 bytes: its id and the first number.
                 self.usage.note(&key.0, old.map_or(0, |_| 16), new.map_or(0, |_| 16));
                 RowEdit::First(id, old)
             }
@@ -294,6 +306,7 @@ impl Catalog {
             require(!stream.name.is_default(), "it adds default to a transaction")?;
             let is_new = !open.streams.contains_key(&id) && added.insert(id);
             require(is_new, "it adds a stream again")?;
+            // The value 1 means "no marker yet". It takes the room now that an abort will need.
             if stream.aborted_seq == 0 {
                 edits.push(Edit::Transaction(TransactionEdit::Aborted(id, 1)));
             }
@@ -333,8 +346,8 @@ impl Catalog {
         found.map(|(key, row)| self.transaction_info(key, row))
     }
 
-    /// Returns the index of the last request of any transactional producer, or 0. A connection that was opened
-    /// before it may be refused as an old one.
+    /// Returns the index of the last request of any transactional producer, or 0. A connection that
+    /// was opened before it may be refused as an old one.
     pub fn last_transaction_use(&self) -> u64 {
         let states = self.transactions.by_key.values().map(|transaction| transaction.state);
         states

@@ -1,22 +1,29 @@
-//! The offsets that wait in open transactions. Of all that are committed, the one that was *sent* last counts:
+//! The offsets that wait in open transactions. Of all that are committed, the one that was *sent*
+//! last counts:
 //!
 //! ```text
 //!  A sends 5,  B sends 10,  B commits,  A commits     10, because B's commit supersedes A's offset
 //!  A sends 5,  B sends 10,  B aborts,   A commits      5
 //! ```
-//! An entry can replace a pending offset, but can neither remove it nor say when it was sent. So a leader
-//! stores both facts in values of [`Offset`] that no client can send. Only leaders interpret them.
+//! An entry can replace a pending offset, but can neither remove it nor say when it was sent. So a
+//! leader stores both facts in values of [`Offset`] that no client can send. Only leaders interpret
+//! them.
+//!
+//! - An offset that a commit must skip is *superseded*. Its `is_of_group` is false.
+//! - The *rank* orders the offsets by when they were sent. It takes the place of the leader epoch.
 
 use std::collections::BTreeSet;
 
 use super::{Offset, SharedMap, Transaction, TransactionKey};
 use crate::ConsumerName;
 
-/// A leader epoch with this bit is a [rank](Offset::rank). Kafka's own have 31 bits. The bit alone marks a deletion.
+/// A leader epoch with this bit is a [rank](Offset::rank). Kafka's own have 31 bits. The bit alone
+/// marks a deletion.
 const RANKED: u32 = 1 << 31;
 
 impl Offset {
-    /// Returns whether a commit must skip this pending offset, because a later one was stored or deleted.
+    /// Returns whether a commit must skip this pending offset, because a later one was stored or
+    /// deleted.
     pub(crate) const fn is_superseded(&self) -> bool {
         !self.is_of_group
     }
@@ -25,13 +32,12 @@ impl Offset {
         self.is_superseded() && self.leader_epoch() == Some(RANKED)
     }
 
-    /// Returns what replaces this pending offset after a later change. It keeps its position, because a
-    /// leader of release 0.3.0 still commits it.
+    /// Returns what replaces this pending offset after a later change. It keeps its position,
+    /// because a leader of release 0.3.0 still commits it.
     pub(crate) fn superseded(&self, by_deletion: bool) -> Self {
-        match by_deletion {
-            true => Self::new(self.next_seq, self.note(), Some(RANKED), false),
-            false => Self::new(self.next_seq, self.note(), self.leader_epoch(), false),
-        }
+        let epoch = if by_deletion { Some(RANKED) } else { self.leader_epoch() };
+        let is_of_group = false;
+        Self::new(self.next_seq, self.note(), epoch, is_of_group)
     }
 
     /// Orders the pending offsets of one group in one stream: a later one has a higher rank.
@@ -39,24 +45,23 @@ impl Offset {
         self.leader_epoch().map_or(0, |epoch| epoch.saturating_sub(RANKED))
     }
 
-    /// Returns this pending offset as sent after one of that rank. It loses its leader epoch, which is optional.
+    /// Returns this pending offset as sent after one of that rank. It loses its leader epoch, which
+    /// is optional.
     pub(crate) fn ranked_after(&self, rank: u32) -> Self {
-        Self::new(self.next_seq, self.note(), Some(RANKED.saturating_add(rank + 1)), true)
+        let is_of_group = true;
+        Self::new(self.next_seq, self.note(), Some(RANKED.saturating_add(rank + 1)), is_of_group)
     }
 
     /// Returns what a commit stores for this pending offset.
     pub(crate) fn without_rank(&self) -> Self {
-        Self::new(
-            self.next_seq,
-            self.note(),
-            self.leader_epoch().filter(|epoch| *epoch < RANKED),
-            true,
-        )
+        let epoch = self.leader_epoch().filter(|epoch| *epoch < RANKED);
+        let is_of_group = true;
+        Self::new(self.next_seq, self.note(), epoch, is_of_group)
     }
 }
 
-/// The transactions that have a pending offset, by its group and the id of its stream. As in Kafka, an offset
-/// stays pending when it is overwritten, but not when it is deleted.
+/// The transactions that have a pending offset, by its group and the id of its stream. As in Kafka,
+/// an offset stays pending when it is overwritten, but not when it is deleted.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct PendingIndex(SharedMap<(ConsumerName, u64), BTreeSet<TransactionKey>>);
 

@@ -1,5 +1,13 @@
-//! The bytes of a catalog, in a head and in a checkpoint. docs/internals/data-format.md specifies them. They may come
-//! from a peer or a backup, so a decoded catalog must pass [`Catalog::check`].
+//! The bytes of a catalog, in a head and in a checkpoint. docs/internals/data-format.md specifies
+//! them. They may come from a peer or a backup, so a decoded catalog must pass [`Catalog::check`].
+//!
+//! Eight numbers come first. The last one, `count`, says which layout follows:
+//!
+//! | version | `count` | then |
+//! | --- | --- | --- |
+//! | 3 | the number of streams, and a bit for the producers | the streams, and the producers |
+//! | 4 (*extended*) | the same, with a bit for each section | a log time, a length, the streams, and those sections |
+//! | 5, 6 | a constant | a log time, a length, and sections with a tag and a length each |
 
 use bytes::{Buf as _, BufMut as _};
 
@@ -18,7 +26,8 @@ const IS_EXTENDED: u64 = 1 << 33;
 /// From version 5 on the field only names the version, because each section has a tag and a length.
 const VERSION_5: u64 = 1 << 36 | IS_EXTENDED;
 const VERSION_6: u64 = 1 << 37 | VERSION_5;
-/// The sections of version 4 in their order, each with its bit. That of the consumers is always there.
+/// The sections of version 4 in their order, each with its bit. That of the consumers is always
+/// there.
 const SECTIONS: [(u64, &dyn CatalogTable); 4] = [
     (IS_EXTENDED, &ConsumerTable),
     (1 << 34, &CompactionTable),
@@ -44,7 +53,8 @@ impl Catalog {
     /// Appends the catalog to `out`.
     ///
     /// # Panics
-    /// Panics if the log is plain, or an invariant is broken. Otherwise a mistake would outlive the node.
+    /// Panics if the log is plain, or an invariant is broken. Otherwise a mistake would outlive the
+    /// node.
     pub fn encode(&self, out: &mut Vec<u8>) {
         assert_eq!(self.check(), Ok(()), "the catalog at entry {} is sound", self.index);
         let Self { term, index, plain_bytes, cleaned, changed, next_id, .. } = *self;
@@ -76,14 +86,17 @@ impl Catalog {
         }
     }
 
-    /// Moves past an extended catalog without decoding or checking it, which can take tens of milliseconds.
-    /// Returns its index and the first record of `default`, or `None` for another catalog.
+    /// Moves past an extended catalog without decoding or checking it, which can take tens of
+    /// milliseconds. Returns its index and the first record of `default`, or `None` for another
+    /// catalog.
     pub fn skip(rest: &mut &[u8]) -> Option<(u64, u64)> {
         let mut header = *rest;
+        // An extended catalog has a ninth number: the log time since which it is extended.
         let [_, index, .., count, _] = [(); 9].map(|()| get_number(&mut header));
         let mut body =
             count.filter(|count| count & IS_EXTENDED != 0).and(get_sized(&mut header))?;
         if matches!(count, Some(VERSION_5 | VERSION_6)) {
+            // The streams are the first section. This skips its tag.
             body = get_sized(&mut body.get(1..)?)?;
         }
         // `default` has the lowest id.

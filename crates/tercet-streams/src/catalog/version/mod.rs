@@ -1,7 +1,9 @@
-//! All that differs between the versions of a catalog: what it can store, how much, and in which bytes.
+//! All that differs between the versions of a catalog: what it can store, how much, and in which
+//! bytes.
 //!
-//! A leader decides only in versions 5 and 6, and asks for a [`Feature`] where they differ. Versions 3 and 4 are
-//! still read: old logs have them, and a new catalog passes through them with its first entry.
+//! A leader decides only in versions 5 and 6, and asks for a [`Feature`] where they differ.
+//! Versions 3 and 4 are still read: old logs have them, and a new catalog passes through them with
+//! its first entry. From version 4 on, a catalog is called *extended*.
 
 mod layout;
 mod sections;
@@ -74,6 +76,7 @@ impl Version {
 
     /// Checks that this version can store a change.
     pub(super) fn check_change(self, change: &Change) -> Checked {
+        // `is_simple` means that a value needs none of the fields that its version has added.
         let since = match change {
             Change::Upgrade(to) => {
                 let is_next =
@@ -121,7 +124,8 @@ impl Version {
         self.check(since)
     }
 
-    /// Returns the limit of a table in bytes, and the eighths of the free room that one client may fill.
+    /// Returns the limit of a table in bytes, and the eighths of the free room that one client may
+    /// fill.
     pub(super) const fn limits(self, table: TableKind) -> (usize, usize) {
         match (self, table) {
             (Self::Three, TableKind::Streams) => (4 << 20, 8),
@@ -159,8 +163,8 @@ impl Version {
 }
 
 impl Catalog {
-    /// Returns whether an entry has extended the catalog to cluster version 4. It then has groups, settings and
-    /// owners, any text as the name of a consumer, a denser encoding, and more room.
+    /// Returns whether an entry has extended the catalog to cluster version 4. It then has groups,
+    /// settings and owners, any text as the name of a consumer, a denser encoding, and more room.
     pub const fn is_extended(&self) -> bool {
         self.extended_ms.is_some()
     }
@@ -169,7 +173,8 @@ impl Catalog {
         if self.is_extended() { self.extended_version } else { Version::Three }
     }
 
-    /// Returns the free bytes of a table once the catalog is extended. That of a new cluster is not yet.
+    /// Returns the free bytes of a table once the catalog is extended. That of a new cluster is not
+    /// yet.
     pub fn free_once_extended(&self, table: TableKind) -> usize {
         let (limit, _) = self.version().max(Version::Four).limits(table);
         limit.saturating_sub(self.room(table).used)
@@ -188,7 +193,8 @@ impl Catalog {
         }
     }
 
-    /// Changes the version, and counts the tables of version 3 again. Returns the old value.
+    /// Sets or takes back the log time since which the catalog is extended, and returns the old
+    /// one. Rows have other sizes in version 3, so it inserts all of them again to count them.
     pub(super) fn set_extended(&mut self, since_ms: Option<u64>) -> Option<u64> {
         let old = std::mem::replace(&mut self.extended_ms, since_ms);
         let version = self.version();

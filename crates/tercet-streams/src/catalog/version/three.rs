@@ -1,5 +1,6 @@
-//! The rows of cluster version 3. Each stream has its offsets with the names of their consumers, and each window of a
-//! producer has the name of its stream.
+//! Encodes and decodes the rows of a catalog of cluster version 3, which old logs still have. Each
+//! stream has its offsets with the names of their consumers. Each *window*, the last batches of a
+//! producer in one stream, has the name of that stream.
 
 use bytes::{Buf as _, BufMut as _};
 
@@ -47,7 +48,8 @@ pub(super) fn decode_window(
     for batch in &mut window.batches {
         *batch = Written::decode(rest)?;
     }
-    // A tolerance for release 0.2.0, which kept the windows of deleted streams.
+    // Release 0.2.0 kept the windows of deleted streams. Such a window is left out. The producer
+    // then counts as not registered, so its first batch for a stream may have any sequence.
     if found.is_some_and(|(_, stream)| window.last_seq() < stream.extent.next_seq) {
         producer.windows.push(window);
     } else {
