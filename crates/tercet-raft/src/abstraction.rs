@@ -25,6 +25,10 @@
 //!
 //! Rounds and read barriers are left out. They decide when a read is answered, but no log, vote or
 //! commit depends on them. Corrupt entries are left out, too.
+//!
+//! [`Raft::encode`] then turns the state into bytes, by which the search knows the states that it
+//! has seen. It takes the nodes' numbers from [`Names`], so that states which differ only in those
+//! can get the same bytes.
 
 use crate::io::ProgressKind;
 use crate::leader::{Leader, Transfer};

@@ -1,4 +1,14 @@
 //! Elections: pre-vote (thesis §9.6), then votes (§5.2).
+//!
+//! ```text
+//!  follower ── timeout ──► pre-candidate ── a majority would ──► candidate ── a majority ──► leader
+//!                          keeps its term   vote for it          next term    has voted
+//! ```
+//! A node that cannot win a pre-vote raises no term, so it disturbs no working leader.
+//!
+//! The *table* lists the members, each with its *disk*: the data directory that may vote for it.
+//! The *floor* is the end of the log from which an operator has recovered the cluster. `is_modern`
+//! is false in the profile that runs Raft as in Figure 2 of the paper.
 
 use crate::event::Event;
 use crate::message::{DenyReason, Message};
@@ -42,8 +52,8 @@ impl Raft {
     /// - It must know the members. So it does not campaign while an entry that changes them is
     ///   corrupt.
     /// - Its disk must vote. If an entry takes the disk out, and this node does not know that the
-    ///   entry is committed, it campaigns without a vote of its own: it may be the only one that has
-    ///   the entry.
+    ///   entry is committed, it campaigns without a vote of its own: it may be the only one that
+    ///   has the entry.
     pub(crate) fn may_lead(&self) -> bool {
         let (me, disk) = (self.config.node, self.config.incarnation);
         let votes = || self.votes() || self.members.at(self.commit).has_voter(me, disk);
@@ -73,6 +83,8 @@ impl Raft {
 
     pub(crate) fn ask_for_pre_vote(&mut self, peer: NodeId) {
         let last = self.log.last();
+        // The request names the next term, and waits for no write but that of the term and the
+        // vote.
         self.send_after(WriteId(0), peer, self.hard_state.term.next(), Message::PreVote { last });
     }
 

@@ -1,5 +1,14 @@
 //! Events: reports of what happened in a core, for people and tools. Logs, traces, the lab and the
 //! shells are all based on them. They do not influence the protocol.
+//!
+//! An event has four forms:
+//!
+//! | form | for | example |
+//! | --- | --- | --- |
+//! | [`Event::kind`] | tools | `vote_granted` |
+//! | [`Event::fields`] | tools | `to` is `n3`, `term` is `2` |
+//! | `Display` | people | votes for n3 in term 2 |
+//! | [`Event::classic`] | students, in the wording of a Raft lab class | Vote granted to node3 for term 2 |
 
 use std::fmt;
 use std::time::Duration;
@@ -70,8 +79,8 @@ pub enum Event {
     Committed { from: Index, to: Index, leads: bool },
     /// This leader had no contact with a majority, and stepped down.
     QuorumLost { term: Term },
-    /// This leader's disk did not finish a write within an election timeout. The leader stepped
-    /// down, so that a node with a working disk can lead.
+    /// This leader's disk has not finished a write for several election timeouts. The leader
+    /// transfers its leadership or steps down, so that a node with a working disk can lead.
     DiskStalled { term: Term },
     /// This leader began to transfer its leadership to `to`.
     TransferBegun { to: NodeId },
@@ -809,7 +818,8 @@ mod tests {
 mod lists {
     use super::*;
 
-    /// The variants have fields, so they cannot be enumerated. This reads the arms of the functions.
+    /// The variants have fields, so they cannot be enumerated. This reads the arms of the
+    /// functions.
     #[test]
     fn every_name_is_listed() {
         let source = include_str!("event.rs");

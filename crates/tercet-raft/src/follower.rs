@@ -1,5 +1,18 @@
-//! A node that does not lead: it stores the leader's entries, votes, and forwards read barriers. A
-//! quarantined node has no vote and asks to be readmitted.
+//! A node that does not lead: it stores the leader's entries, votes, and forwards read barriers.
+//! Each reply waits until the write that it depends on is durable. `WriteId(0)` stands for no
+//! write.
+//!
+//! - A *read barrier* asks the leader up to which index this node must have applied before it
+//!   answers a linearizable read.
+//! - A *round* is the number of a leader's heartbeat. A reply repeats it, which proves that the
+//!   leader still led then. Round 0 proves nothing.
+//! - A *slot* is a member's number, and a *disk* (`Incarnation`) is the data directory that fills
+//!   it.
+//! - A *quarantined* node has lost its state, and has no vote until a leader readmits it.
+//! - The *base* is the last trimmed entry. The *floor* is the end of the log from which an operator
+//!   has recovered the cluster.
+//! - `config.rules` has the lab's switches, each of which breaks a rule of Raft. All are off
+//!   otherwise.
 
 use std::time::Duration;
 
@@ -34,7 +47,8 @@ impl Raft {
         true
     }
 
-    /// Processes an AppendEntries message (Figure 2).
+    /// Processes an AppendEntries message (Figure 2). The acknowledgement names what is `counted`
+    /// as a copy: it ends before a corrupt entry that may be uncommitted.
     pub(crate) fn on_append(
         &mut self,
         from: NodeId,
@@ -43,6 +57,7 @@ impl Raft {
         commit: Index,
         round: u64,
     ) {
+        // In a genuine message the terms never fall, and only index 0 has term 0.
         let terms = || std::iter::once(prev.term).chain(entries.iter().map(|meta| meta.term));
         let ascending = terms().zip(terms().skip(1)).all(|(a, b)| a <= b && b > Term(0));
         let origin = (prev.index == Index::ZERO) == (prev.term == Term(0));
@@ -111,9 +126,9 @@ impl Raft {
         self.maybe_leave();
     }
 
-    /// Processes the position at which the leader's log begins. If this node's log does not reach
-    /// it, nothing in this log is committed that the leader's head does not cover (Log Matching).
-    /// The log is then replaced as a whole.
+    /// Processes the position `to` after which the leader's trimmed log begins, with the members
+    /// there. If this node's log does not have that entry, all that is committed in it is among the
+    /// trimmed entries (Log Matching). The log is then replaced as a whole.
     pub(crate) fn on_head(&mut self, from: NodeId, to: LogPos, table: Table) {
         if to.term > self.hard_state.term || to.index == Index::ZERO || to.term == Term(0) {
             self.event(Event::Dropped { from, why: DropReason::Malformed });
@@ -399,8 +414,8 @@ impl Raft {
         Some(since.after(self.config.election_timeout_max.max(self.forwarded.timeout)))
     }
 
-    /// Fails the barriers whose request has timed out. The next one gets twice the time, because the
-    /// leader may be far away.
+    /// Fails the barriers whose request has timed out. The next one gets twice the time, because
+    /// the leader may be far away.
     pub(crate) fn expire_forwarded(&mut self) {
         if self.forwarded_until().is_some_and(|until| until <= self.now) {
             let configured = self.config.election_timeout_max;

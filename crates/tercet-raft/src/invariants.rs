@@ -26,6 +26,7 @@ pub fn check_state(raft: &Raft) {
     match &raft.role {
         Role::Leader(leader) => {
             assert_eq!(raft.leader, Some(raft.node()), "a leader knows itself");
+            // After an operator's recovery, all entries up to the floor count as committed.
             let floor = raft.config.floor;
             assert!(raft.last() >= floor, "a leader's log reaches the floor");
             let pending = raft.members.changes().range(commit.next()..).count();

@@ -1,4 +1,12 @@
 //! The inputs and outputs of the core, its configuration and its status.
+//!
+//! The core does no I/O. Its caller, the *driver*, steps it with each [`Input`] and carries out
+//! each [`Output`].
+//!
+//! A *slot* is a member's number, and an *incarnation* names the disk that fills it. A
+//! *quarantined* node has lost its state, and has no vote until a leader readmits it. That is
+//! *protocol RJ* (docs/internals/rejoin.md). A *read barrier* finds the index that a node must have
+//! applied before a linearizable read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,8 +45,8 @@ pub struct Config {
     /// the log change the members from there on.
     pub genesis: BTreeMap<NodeId, Incarnation>,
     /// The lowest last position that a leader's log may have. It is [`LogPos::ORIGIN`] unless an
-    /// operator recovered the cluster from a surviving node (docs/internals/rejoin.md, "When more than a
-    /// minority is lost").
+    /// operator recovered the cluster from a surviving node (docs/internals/rejoin.md, "When more
+    /// than a minority is lost").
     pub floor: LogPos,
     /// Whether this node has lost its state. It then has no vote until the others readmit it.
     pub quarantined: bool,
@@ -150,8 +158,8 @@ pub enum Input {
     AppendNoop,
     /// Lets a leader become a follower, and leave the next election to the others.
     StepDown,
-    /// Reports an entry that the node's own files show to be committed. A restart forgets the commit
-    /// index, and could not raise it past an entry that is corrupt on all nodes.
+    /// Reports an entry that the node's own files show to be committed. A restart forgets the
+    /// commit index, and could not raise it past an entry that is corrupt on all nodes.
     KnownCommitted {
         /// The entry. It is ignored if the log does not have it.
         pos: LogPos,
@@ -216,12 +224,12 @@ pub enum Input {
         state: SlotState,
         /// Whether the disk in the slot is to be out.
         fresh: bool,
-        /// Whether a majority must first reply to a new heartbeat round, if the change can cost one.
-        /// Until then the reply is [`ProposalRefusal::Unconfirmed`].
+        /// Whether a majority must first reply to a new heartbeat round, if the change can cost
+        /// one. Until then the reply is [`ProposalRefusal::Unconfirmed`].
         confirm: bool,
     },
-    /// Sends a [`Message::Head`](crate::Message::Head) to a peer that cannot store the entries up to
-    /// the one that trims the log, so that it can trim its own.
+    /// Sends a [`Message::Head`](crate::Message::Head) to a peer that cannot store the entries up
+    /// to the one that trims the log, so that it can trim its own.
     OfferHead {
         /// The peer.
         to: NodeId,

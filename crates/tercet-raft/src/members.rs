@@ -6,9 +6,12 @@
 //! cluster began with, changed by each [`EntryKind::Member`] and [`EntryKind::Readmit`] of the log,
 //! committed or not. When the log is truncated, the changes in the removed entries are taken back.
 //!
+//! Protocol RJ (docs/internals/rejoin.md) lets a node that has lost its state come back with a new
+//! disk: a leader *readmits* it by an entry. The earlier disk is then *out*.
+//!
 //! # Rules
-//! Without any of them, an acknowledged entry can be lost, a term can have two leaders, or a healthy
-//! majority can be without one.
+//! If one of them is missing, an acknowledged entry can be lost, a term can have two leaders, or a
+//! healthy majority can be without one.
 //!
 //! | rule | place |
 //! | --- | --- |
@@ -51,8 +54,9 @@ pub enum SlotState {
 pub struct Slot {
     /// Whether the slot votes. It is never [`SlotState::Gone`].
     pub state: SlotState,
-    /// The disk that fills the slot. `None` means that the slot is vacant: its last disk is out, and
-    /// no other one was readmitted. A vacant slot counts when the size of a majority is determined.
+    /// The disk that fills the slot. `None` means that the slot is vacant: its last disk is out,
+    /// and no other one was readmitted. A vacant slot counts when the size of a majority is
+    /// determined.
     pub disk: Option<Incarnation>,
 }
 
@@ -126,8 +130,8 @@ impl Table {
         nodes.and(voters).len() >= quorum(voters.len())
     }
 
-    /// Returns the highest value that a majority of the voting slots has reached. It is the default
-    /// value if no slot votes.
+    /// Returns the highest value that a majority of the voting slots has reached: of 9, 7 and 4 it
+    /// is 7. It is the default value if no slot votes.
     pub(crate) fn reached_by_majority<T: Ord + Copy + Default>(
         &self,
         value: impl Fn(NodeId) -> T,
@@ -196,8 +200,8 @@ impl Members {
         self.changes.last_key_value().map_or(Index::ZERO, |(index, _)| *index)
     }
 
-    /// Returns the entry that readmitted this disk. A disk that the base names was readmitted by an
-    /// entry up to `base`.
+    /// Returns the index of the entry that readmitted this disk. If that entry is trimmed, it
+    /// returns `base`, the index of the last trimmed one.
     pub(crate) fn readmitted_at(
         &self,
         node: NodeId,

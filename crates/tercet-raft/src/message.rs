@@ -1,5 +1,9 @@
 //! The messages between nodes. An [`Envelope`] carries one [`Message`], together with its sender,
 //! its receiver and a term.
+//!
+//! A *slot* is a member's number, and an *incarnation* names the disk that fills it. A *round*
+//! numbers a leader's heartbeats. A *quarantined* node has lost its state, and has no vote until a
+//! leader readmits it. That is *protocol RJ* (docs/internals/rejoin.md).
 
 use crate::members::Table;
 use crate::types::{EntryMeta, Incarnation, Index, LogPos, NodeId, Term};

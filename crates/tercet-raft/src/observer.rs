@@ -1,4 +1,5 @@
-//! An observer that checks the properties of Figure 3.
+//! An observer that checks the safety properties of Raft (Figure 3 of the paper). It remembers the
+//! leader of each term and each committed entry, and compares the logs that it is shown with those.
 //!
 //! The observer sees all nodes at once, which no node can do. It therefore runs in the model check,
 //! the simulator, the lab and the tests of this crate, but not in a server. `invariants.rs` has the

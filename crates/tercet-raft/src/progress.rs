@@ -9,6 +9,9 @@
 //! Only `matched` counts for commits: it is the last index that is known to be durable at the peer.
 //! It stays 0 for a quarantined peer. The progress of such a peer is in `learned`, which only
 //! controls which entries are sent next.
+//!
+//! A *quarantined* node has lost its state, and has no vote until a leader readmits it. A *disk*
+//! (`Incarnation`) is the data directory of a member.
 
 use std::collections::VecDeque;
 

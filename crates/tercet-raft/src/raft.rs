@@ -1,5 +1,16 @@
 //! The state of a core, and what all roles share: processing inputs, the term rule, writes to disk,
 //! the commit index and timers. The roles are in `follower.rs`, `candidate.rs` and `leader/`.
+//!
+//! [`Raft::step`] takes one input, changes the state, and queues outputs for the driver. A message
+//! that depends on a write is held back until the driver reports that write as durable. These words
+//! recur:
+//! - A *slot* is a member's number. A *disk* (`Incarnation`) is the data directory that fills it,
+//!   and the *table* lists both.
+//! - The *hard state* is the term and the vote.
+//! - A *quarantined* node has lost its state, and has no vote until a leader readmits it.
+//! - The *floor* is the end of the log from which an operator has recovered the cluster. Without a
+//!   recovery, it is the origin.
+//! - `is_modern` is false in the profile that runs Raft as in Figure 2 of the paper.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -43,8 +54,8 @@ pub struct Raft {
     pub(crate) now: Time,
     pub(crate) hard_state: HardState,
     pub(crate) log: TermMap,
-    /// The members. Entries up to the floor do not change them: they are of an earlier generation of
-    /// the cluster.
+    /// The members. Entries up to the floor do not change them: they are of an earlier generation
+    /// of the cluster.
     pub(crate) members: Members,
     /// The disk that got this node's vote. After a restart the node knows only the slot.
     pub(crate) voted_for: Option<Incarnation>,
@@ -65,9 +76,11 @@ pub struct Raft {
     pub(crate) heard_at: Option<Time>,
     /// The time at which the election timeout ends.
     pub(crate) election_at: Time,
+    /// What follows from a closed connection to the leader.
     pub(crate) hint: Hint,
     /// The number of election timeouts drawn so far.
     pub(crate) attempt: u64,
+    /// The observed delays, which stretch the timeouts.
     pub(crate) delays: Delays,
     /// The last write that was requested.
     pub(crate) last_write: WriteId,
@@ -83,6 +96,7 @@ pub struct Raft {
     /// The target of a leadership transfer, after this node stopped leading and until it knows the
     /// new leader. The time is the deadline.
     pub(crate) handed_over: Option<(NodeId, Time)>,
+    /// The outputs that the driver has not polled yet.
     pub(crate) outputs: VecDeque<Output>,
     /// The heartbeat interval that the lab set permanently.
     pub(crate) heartbeat_override: Option<Duration>,
@@ -318,7 +332,8 @@ impl Raft {
     }
 
     /// Returns the leader to report to people and clients. A voter forgets a silent leader when it
-    /// campaigns. A node without a vote never does that, so here it must have heard the leader lately.
+    /// campaigns. A node without a vote never does that, so here it must have heard the leader
+    /// lately.
     pub fn live_leader(&self) -> Option<NodeId> {
         let campaigns = || self.role() != RoleKind::Quarantined && self.may_lead();
         let is_scripted = self.config.election_timer_frozen;
@@ -731,8 +746,8 @@ impl Raft {
         id
     }
 
-    /// Replaces the whole log by an empty one that begins after `to`, a committed entry. `table` has
-    /// the members there.
+    /// Replaces the whole log by an empty one that begins after `to`, a committed entry. `table`
+    /// has the members there.
     pub(crate) fn begin_after(&mut self, to: LogPos, table: Table) {
         self.log = TermMap::new(to, Vec::new(), to.index);
         self.members.truncate(Index::ZERO);
@@ -764,8 +779,8 @@ impl Raft {
         self.maybe_leave();
     }
 
-    /// Forgets the changes of the members up to `to`, where the table was this one. If that is below
-    /// the floor, the table is of an earlier generation.
+    /// Forgets the changes of the members up to `to`, where the table was this one. If that is
+    /// below the floor, the table is of an earlier generation.
     fn trim_members(&mut self, to: Index, table: Table) {
         if to > self.config.floor.index {
             self.members.trim(to, table);
@@ -1014,6 +1029,7 @@ impl Raft {
                             asks_first,
                         });
                     } else {
+                        // The timer has fired early, because the connection to the leader closed.
                         self.hint.asked_at = Some(self.now);
                     }
                     self.campaign();
@@ -1051,6 +1067,7 @@ impl Raft {
         let before =
             self.peers().iter().filter(|peer| *peer < self.config.node && *peer != leader).count();
         let turns = u32::try_from(before).expect("few nodes");
+        // The moment is a 64th of the shortest election timeout, and each turn is a 16th.
         self.hint.ask_at = Some(self.now.after(min / 64 + min / 16 * turns));
     }
 

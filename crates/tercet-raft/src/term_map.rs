@@ -7,8 +7,8 @@
 //!   trimmed up to 5@4:            runs: [5@4, 6@5]             last: 8
 //! ```
 //! The first run begins at the **base**: the position before the first entry of the log. The base
-//! of a log that was never trimmed is [`LogPos::ORIGIN`]. Terms never decrease along a log, so there
-//! are at most as many runs as terms, and one for the base.
+//! of a log that was never trimmed is [`LogPos::ORIGIN`]. Terms never decrease along a log, so
+//! there are at most as many runs as terms, and one for the base.
 
 use std::cmp::Ordering;
 
@@ -36,6 +36,7 @@ impl TermMap {
     /// # Panics
     /// If the runs are not ascending, or if they contradict the base or `last`.
     pub fn new(base: LogPos, runs: Vec<LogPos>, last: Index) -> Self {
+        // The first run begins right after the base, and an empty log has none. 0 stands for none.
         let first = runs.first().map_or(0, |first| first.index.0);
         assert_eq!(first, if last > base.index { base.index.0 + 1 } else { 0 }, "{base} {last}");
         let continues = |run: &LogPos| run.term == base.term;

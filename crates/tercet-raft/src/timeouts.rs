@@ -59,6 +59,8 @@ impl Raft {
             return (min, max);
         }
         let factor = 1 << self.doublings();
+        // The shortest timeout is at least twice the delay. If that raises it, the longest is at
+        // least twice as long again, which leaves a range to draw from.
         let needed = delay.min(DELAY_MAX) * 2;
         if needed > min * factor {
             (needed, (needed * 2).max(max * factor))
@@ -109,6 +111,7 @@ impl Raft {
             if self.awaits_winner() { self.write_timeouts() } else { self.election_timeouts() };
         let spread = u64::try_from(max.saturating_sub(min).as_micros()).unwrap_or(u64::MAX);
         let node = u64::from(self.config.node.slot());
+        // The slot goes into the high bits, so that no two nodes draw from the same number.
         let draw = mix(self.config.seed ^ mix(node << 48 ^ self.attempt));
         let extra = Duration::from_micros(draw % spread.saturating_add(1).max(1));
         self.election_at = self.now.after(min + extra);
@@ -135,6 +138,7 @@ impl Raft {
     /// election. One long silence, such as a partition, doubles the timeouts only once.
     pub(crate) fn note_silence(&mut self, silence: Duration) {
         let (interval, min) = (self.config.heartbeat_interval, self.config.election_timeout_min);
+        // The delay is the silence beyond one interval. This is the silence with twice that delay.
         let needed = silence + silence.saturating_sub(interval);
         if needed <= min {
             return;
@@ -143,6 +147,7 @@ impl Raft {
         if needed > min * (1 << doublings) {
             self.set_doublings(doublings + 1);
         } else if needed * 2 > min * (1 << doublings) {
+            // One doubling less would be too short, so the present ones last longer.
             self.set_doublings(doublings);
         }
     }
@@ -151,6 +156,7 @@ impl Raft {
 /// The time that a majority takes to answer a leader. One heartbeat round at a time is measured.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct RoundTrip {
+    /// The last two round trips, the older one first.
     latest: [Duration; 2],
     /// The round that is being measured, and when it began.
     timed: Option<(u64, Time)>,

@@ -2,6 +2,10 @@
 //!
 //! The followers commit without the leader's own copy. If they do that much sooner, one of them
 //! should lead. If they do not, all disks are slow, and an election would only cost time.
+//!
+//! A write is *outrun* if the followers have committed it in at most a quarter of the time that it
+//! takes here. If it is also *stalled*, the leader transfers its leadership. If it is *stuck*, the
+//! leader steps down whatever the followers do.
 
 use std::time::Duration;
 
@@ -51,8 +55,8 @@ impl Raft {
         }
     }
 
-    /// Transfers leadership if the disk is stalled and those of the followers are not. Steps down if
-    /// it is stuck. Returns whether this node still leads.
+    /// Transfers leadership if the disk is stalled and those of the followers are not. Steps down
+    /// if it is stuck. Returns whether this node still leads.
     pub(super) fn check_disk(&mut self) -> bool {
         let (now, term, timeout) = (self.now, self.term(), self.config.election_timeout_max);
         let Some(oldest) = self.writes.front().copied().filter(|_| self.is_modern()) else {
@@ -62,12 +66,15 @@ impl Raft {
         if waited < stalled {
             return true;
         }
+        // A disk whose last write was very slow, too, gets four times as long as that one took.
         if waited >= (timeout * STUCK_TIMEOUTS).max(self.delays.write * BETTER) {
             self.event(Event::DiskStalled { term });
             self.become_follower(term, None);
             return false;
         }
-        // On storage that all nodes share, the followers stall in one of the next writes.
+        // On storage that all nodes share, the followers stall in one of the next writes. So they
+        // keep up only if they were quick with each write that they have committed, and the first
+        // one that is still `open` has waited less than a timeout.
         let open = self.writes.partition_point(|write| write.committed_at.is_some());
         let is_quick = |write: &PendingWrite| {
             write.committed_at.is_none_or(|at| at.since(write.since) * BETTER <= waited)

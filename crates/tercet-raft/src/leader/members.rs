@@ -1,6 +1,11 @@
 //! Changes of the members by a leader, one at a time (thesis §4.1): an operator's request, the vote
-//! for a node that has caught up, and the readmission of a node that lost its state. `../members.rs`
-//! has the table, and lists the rules.
+//! for a node that has caught up, and the readmission of a node that lost its state.
+//! `../members.rs` has the table, and lists the rules.
+//!
+//! A *slot* is a member's number, and a *disk* (`Incarnation`) is the data directory that fills it.
+//! A disk that no longer does is *out*, and a change with `fresh` takes it out. A *quarantined*
+//! node has lost its state, and has no vote until a leader readmits it. A *round* is the number of
+//! a heartbeat, which the replies repeat.
 
 use crate::event::Event;
 use crate::io::{Output, ProposalRefusal};
@@ -11,8 +16,8 @@ use crate::types::{EntryKind, Incarnation, Index, LogPos, NodeId, NodeSet};
 
 impl Raft {
     /// Returns whether this leader may append an entry that changes the members. It must have
-    /// committed an entry of its own term, and all earlier changes. The majorities before and after a
-    /// change then have a node in common.
+    /// committed an entry of its own term, and all earlier changes. The majorities before and after
+    /// a change then have a node in common.
     fn may_change(&self) -> bool {
         let rules = self.config.rules;
         self.members.is_known()
@@ -20,11 +25,12 @@ impl Raft {
             && (self.committed_own_term() || rules.change_before_own_commit)
     }
 
-    /// Returns the voters that would be missing after a change, if those that this leader hears are no
-    /// majority then. The newcomer does not count, because it may fail at once. But a node that is
-    /// alone cannot take in a second one otherwise.
+    /// Checks that the voters which this leader hears are a majority of the table `after` a change.
+    /// Returns the empty set if they are, and otherwise the voters that it does not hear. Only
+    /// replies to `round` and later ones count, so with 0 all do.
     ///
-    /// Only replies to `round` and later ones count.
+    /// The newcomer does not count, because it may fail at once. The exception is a cluster with
+    /// one voter, which could never take in a second one otherwise.
     fn lacking_after(&self, after: &Table, newcomer: NodeId, round: u64) -> NodeSet {
         let Role::Leader(leader) = &self.role else { return NodeSet::EMPTY };
         let is_recent =
@@ -50,8 +56,10 @@ impl Raft {
         }
     }
 
-    /// Requires that a majority of the members `after` a change replies to a new heartbeat round. An
-    /// earlier reply may be from a node that has died since.
+    /// Requires that a majority of the members `after` a change replies to a new heartbeat round.
+    /// An earlier reply may be from a node that has died since. The first call starts the round and
+    /// returns `Unconfirmed`, and the caller repeats its request. The replies may take one timeout.
+    /// After three, the round is too old, and a new one starts.
     fn confirm(&mut self, after: &Table, node: NodeId) -> Result<(), ProposalRefusal> {
         let (now, timeout) = (self.now, self.timeout());
         let leader = self.leading().expect("a leader changes members");
@@ -70,8 +78,8 @@ impl Raft {
         if missing.is_empty() { Ok(()) } else { Err(ProposalRefusal::NoQuorumAfter { missing }) }
     }
 
-    /// Returns the reason why this node must not append a Member entry, if there is one. A leader does
-    /// not take itself out: it transfers its leadership, and the next leader can do it.
+    /// Returns the reason why this node must not append a Member entry, if there is one. A leader
+    /// does not take itself out: it transfers its leadership, and the next leader can do it.
     fn check_change(&mut self, kind: EntryKind, confirm: bool) -> Result<(), ProposalRefusal> {
         let EntryKind::Member { node, fresh, .. } = kind else { unreachable!("it changes a slot") };
         let Role::Leader(leader) = &self.role else {
@@ -101,12 +109,14 @@ impl Raft {
         Ok(())
     }
 
-    /// Makes a joining node a voter when it is level with this leader. If a committed entry has taken
-    /// this leader out, it transfers its leadership.
+    /// Makes a joining node a voter when it is level with this leader. If a committed entry has
+    /// taken this leader out, it transfers its leadership.
     pub(super) fn promote(&mut self) {
         let (now, last, interval) =
             (self.now, self.log.last().index, self.config.heartbeat_interval);
         let Role::Leader(leader) = &mut self.role else { return };
+        // The log ended at `was` at the time `at`. A node is level if it has that much one
+        // heartbeat interval later.
         let (at, was) = leader.level;
         if now.since(at) < interval {
             return;
@@ -136,12 +146,13 @@ impl Raft {
         }
     }
 
-    /// Appends a Readmit entry (protocol RJ, step 3, docs/internals/rejoin.md), unless the disk fills its slot
-    /// already. A disk that is out is never readmitted: its earlier promises count for nothing, and it
-    /// would not be quarantined.
+    /// Appends a Readmit entry (protocol RJ, step 3, docs/internals/rejoin.md), unless the disk
+    /// fills its slot already. A disk that is out is never readmitted: its earlier promises count
+    /// for nothing, and it would not be quarantined.
     pub(super) fn maybe_readmit(&mut self, node: NodeId, incarnation: Incarnation) {
-        // A leader of the paper has no entry of its term yet. Without one it can neither append a
-        // Readmit entry nor commit an earlier one. With frozen timers, a script decides what is written.
+        // In the paper's profile, a new leader has no entry of its term yet. Without one it can
+        // neither append a Readmit entry nor commit an earlier one. With frozen timers, a script of
+        // the lab decides what is written.
         if self.log.last().term < self.hard_state.term && !self.config.election_timer_frozen {
             self.append_own(EntryKind::Noop);
         }
@@ -161,8 +172,8 @@ impl Raft {
         self.event(Event::ReadmitAppended { node, pos });
     }
 
-    /// Begins to replicate to new members, and stops for those that are gone. If another disk fills a
-    /// slot now, the entries that the earlier one acknowledged no longer count.
+    /// Begins to replicate to new members, and stops for those that are gone. If another disk fills
+    /// a slot now, the entries that the earlier one acknowledged no longer count.
     pub(crate) fn lead_members(&mut self) {
         let (peers, table) = (self.peers(), self.table().clone());
         let next = self.log.last().index.next();

@@ -8,6 +8,11 @@
 //! | `disk.rs` | hands leadership over if this node's disk is stalled |
 //! | `rejected.rs` | notices that no majority takes its entries, and steps down |
 //! | `members.rs` | changes the members, and readmits nodes that lost their state |
+//!
+//! A *round* is one numbered heartbeat to all peers. A read *barrier* waits until a majority has
+//! replied to one. An *incarnation*, or *disk*, names the data directory of a member. A
+//! *quarantined* node has lost its state, and has no vote until a leader readmits it. `is_modern`
+//! is false in the profile that runs Raft as in Figure 2 of the paper.
 
 mod disk;
 mod members;
@@ -43,6 +48,7 @@ pub(crate) struct Leader {
     pub(crate) transfer: Option<Transfer>,
     /// When this node began to lead.
     pub(crate) since: Time,
+    /// The time that a majority takes to reply to a round.
     pub(crate) round_trip: RoundTrip,
     /// Since when the followers have committed every write clearly before it was durable here.
     pub(crate) outrun_since: Option<Time>,
@@ -56,8 +62,8 @@ pub(crate) struct Leader {
     pub(crate) uncommitted_bytes: u64,
     /// The pending read barriers, in the order in which they arrived.
     pub(crate) barriers: VecDeque<Barrier>,
-    /// The last index of the log at a recent heartbeat round, and the time of that round. A node that
-    /// joins and has acknowledged as much is level.
+    /// The time of a recent heartbeat round, and the last index of the log then. A joining node
+    /// that has acknowledged as much is *level* with this leader, and gets its vote.
     pub(crate) level: (Time, Index),
     /// The earliest time at which another Readmit entry may be appended for a slot.
     pub(crate) readmit_after: BTreeMap<NodeId, Time>,
@@ -276,6 +282,7 @@ impl Raft {
         }
     }
 
+    /// Ends the measurement of the round trip, if a majority has replied to the measured round.
     fn time_round(&mut self) {
         let (round, now) = (self.answered_round(), self.now);
         if let Some(leader) = self.leading() {
@@ -345,6 +352,7 @@ impl Raft {
         // A leader that is the only voter needs no reply.
         self.time_round();
         self.confirm_barriers();
+        // A joining node that has caught up becomes a voter.
         self.promote();
     }
 }

@@ -1,5 +1,8 @@
 //! Linearizable reads (thesis §6.4): a read waits until a majority has replied to a heartbeat round
 //! that began after it. There are no leases, so no read depends on a clock.
+//!
+//! A *round* is one numbered heartbeat to all peers, and a *barrier* is a read that waits for one.
+//! The result is the commit index: the read may be served when its node has applied that much.
 
 use crate::io::{BarrierId, Output};
 use crate::message::Message;
@@ -14,6 +17,7 @@ pub(crate) struct Barrier {
     id: u64,
     /// The round that confirms the barrier. `None` until a round is sent after the barrier arrived.
     pub(super) round: Option<u64>,
+    /// The time at which it fails.
     until: Time,
 }
 
@@ -56,6 +60,8 @@ impl Raft {
     pub(super) fn answered_round(&self) -> u64 {
         let Role::Leader(leader) = &self.role else { return 0 };
         let votes = self.votes();
+        // A quarantined peer has lost its state, and does not count. The one node that is no peer
+        // is this leader, which counts only if it is a voter.
         self.table().reached_by_majority(|node| match leader.peers.get(&node) {
             Some(peer) if peer.quarantined => 0,
             Some(peer) => peer.round,

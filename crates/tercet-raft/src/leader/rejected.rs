@@ -1,7 +1,11 @@
-//! A leader whose entries nobody takes. Its heartbeats pass, so no follower campaigns. A transfer fails, too,
-//! because its target needs the whole log.
+//! Finds out that no majority takes this leader's entries, and lets it step down. The driver asks
+//! [`Raft::blocking_voters`], and decides.
 //!
-//! A slow disk or link looks different: that peer answers late, but it has what was sent before.
+//! Nothing else would replace such a leader. Its heartbeats still arrive, so no follower campaigns.
+//! A transfer fails, too, because its target needs the whole log.
+//!
+//! A *miss* is a peer's reply that it lacks entries which were sent to it. A slow disk or link
+//! causes none: that peer answers late, but it has what was sent before.
 
 use crate::raft::{Raft, Role};
 use crate::types::NodeSet;
@@ -12,8 +16,9 @@ const MISSES_MAX: u8 = 5;
 const BACKOFF_TIMEOUTS: u32 = 20;
 
 impl Raft {
-    /// Returns the voters that answer this leader and do not take its entries. The set is empty unless that
-    /// prevents all commits, and its peers could elect another leader without its vote.
+    /// Returns the voters that answer this leader and do not take its entries. The set is empty
+    /// unless two things hold: these voters prevent all commits, and the peers that answer could
+    /// elect another leader without this node.
     pub fn blocking_voters(&self) -> NodeSet {
         let Role::Leader(leader) = &self.role else { return NodeSet::EMPTY };
         let (table, mut heard) = (self.table(), self.responsive_voters());

@@ -1,5 +1,14 @@
 //! Log replication (§5.3): a leader appends entries, brings each peer's log in line with its own,
 //! and commits what a majority holds durably.
+//!
+//! For each peer the leader is in one of two states. It *probes* with one message at a time, and
+//! goes back after each rejection, until it finds where the logs agree. Then it *replicates*: it
+//! sends a stream of entries without waiting for replies. The core has no bytes, so it asks the
+//! driver with `SendEntries`, and hears in `lead_sent` how far that got.
+//!
+//! A peer that lacks trimmed entries gets the *head*: what must be known of them. A *quarantined*
+//! node has lost its state, and has no vote until a leader readmits it. `is_modern` is false in the
+//! profile that runs Raft as in Figure 2 of the paper.
 
 use crate::event::{DropReason, Event};
 use crate::io::{Output, ProgressKind, ProposalRefusal};
@@ -17,7 +26,8 @@ impl Raft {
 
     // --- proposals ---
 
-    /// Appends the proposals that the limits allow, and refuses all from the first that they do not.
+    /// Appends the proposals that the limits allow, and refuses all from the first that they do
+    /// not.
     pub(crate) fn lead_propose(&mut self, sizes: &[u64]) {
         let term = self.hard_state.term;
         let limit = self.config.uncommitted_bytes_max;
@@ -84,7 +94,8 @@ impl Raft {
         if peer.sending {
             return;
         }
-        // A corrupt entry cannot be sent. A probe is sent without entries then.
+        // A probe is sent without entries if the next one is corrupt, or if an earlier probe has
+        // carried them: that one may only be slow.
         let has_entries = peer.next <= last && !is_corrupt && peer.probed.is_none();
         let bytes_max = match peer.kind {
             ProgressKind::Probe if peer.waiting => return,
@@ -246,6 +257,8 @@ impl Raft {
     }
 
     /// Moves the next index of a peer back, because the peer's log does not contain `prev` (§5.3).
+    /// The paper goes back by one entry. A hint skips to the end of the peer's log, or past the
+    /// whole term in which the logs differ.
     fn on_rejected(&mut self, from: NodeId, prev: LogPos, hint: ConflictHint) {
         if prev.index >= self.log.base().index && !self.log.contains(prev) {
             // This leader cannot have sent `prev`: its log has only grown since it began to lead.

@@ -20,7 +20,9 @@ impl Raft {
     /// Begins to transfer leadership to `to`, or else to the active peer that has most of the log.
     pub(crate) fn lead_transfer(&mut self, to: Option<NodeId>) {
         let (now, me) = (self.now, self.config.node);
+        // The target must write to its disk to win, so it gets the longest timeout for that.
         let until = now.after(self.write_timeouts().1);
+        // A peer is active if it has replied within this time.
         let active_since = self.timeout();
         if to == Some(me) {
             self.outputs.push_back(Output::TransferEnded { result: Ok(me) });
