@@ -6,6 +6,9 @@
 //!  entries   ├─ plain ─┼──── applied ────┼─ not applied yet ─┤
 //!  found by    headers      the index       the log's memory
 //! ```
+//! *Plain* entries are those before the log had a catalog. They have only values of `default`. The
+//! *tip* is a leader's catalog as of the end of its log. A compacted stream keeps its records
+//! before the *horizon* in an internal stream, its *base*, and the later ones in its *tail*.
 
 use tercet_wal::{Disk, DiskFile, EntryHeader, Wal};
 
@@ -102,7 +105,8 @@ pub(crate) fn earliest(a: Option<Span>, b: Option<Span>) -> Option<Span> {
 
 /// Returns the cut for the first batch that reaches the bounds. Without one, all records go.
 pub(crate) fn cut_at(span: Option<Span>, bounds: LookupBounds, extent: &Extent) -> Cut {
-    // The entries that a head's catalog has seen are indexed unchecked, so a row may lie outside.
+    // A node that got its catalog from a trim's head indexes the earlier entries without checking
+    // them. So the index may name a batch that is outside of the stream.
     let is_inside =
         |span: &Span| span.next_seq() <= extent.next_seq && span.bytes_before <= extent.total_bytes;
     let Some(Span { first_seq, bytes_before, log_ms, .. }) = span.filter(is_inside) else {
@@ -131,8 +135,8 @@ impl<F: DiskFile> Batches<'_, F> {
         }
         let rows = index.lookup(bounds).run().map_err(|_| Unknown)?;
         let found = earliest(plain, rows.first().map(|row| row.span));
-        // An entry without rows may hold an earlier batch, unless this one has the first wanted
-        // record.
+        // An entry that the index lacks may hold an earlier batch, unless this one has the first
+        // wanted record.
         let is_first =
             index.is_complete() || found.is_some_and(|span| span.first_seq <= bounds.seq);
         if is_first { Ok(found) } else { Err(Unknown) }
@@ -191,8 +195,8 @@ impl<F: DiskFile> Streams<F> {
         mut to: TrimTo,
         log_ms: u64,
     ) -> Result<Cut, Unknown> {
-        // Until the catalog has seen its beginning, it does not know what the plain records count
-        // for.
+        // The search must wait until the entry that begins the catalog is applied, because that
+        // states the size of a plain record. It must also wait while this node lacks entries.
         let is_current = !self.catalog.is_plain() && self.applied >= self.catalog.index;
         let batches = Batches { catalog: &self.catalog, index: is_current.then_some(&self.index) };
         let stream = tip.get(id).expect("the stream was looked up");
@@ -229,6 +233,7 @@ impl<F: DiskFile> Streams<F> {
         let applied = self.catalog.get(id).filter(|applied| applied.base() == Some(base));
         let unapplied_count = next_seq - applied.ok_or(Unknown)?.extent.next_seq;
         let start = Start::Last(count - unapplied_count);
+        // A read with limits of 0 returns no records, and only finds its start.
         let reading = Reading::of(stream.name.clone(), Some(id), start, 0, 0)
             .with_isolation(Isolation::Uncommitted);
         let page = self.read_here(wal, reading).map_err(|_| Unknown)?;

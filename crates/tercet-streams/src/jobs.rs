@@ -51,19 +51,28 @@ const TURNS: [JobTurn; 11] = [
 
 #[derive(Clone, Copy, Debug)]
 enum JobTurn {
+    /// Entries are read from the log.
     Load(LoadPurpose),
+    /// A file of the index or a checkpoint of the catalog is written.
     Index,
+    /// A leader searches where the limits of streams cut them.
     Expiry,
+    /// A leader counts the records of a stream whose numbers have holes.
     Count,
+    /// A leader counts the live batches in the index.
     Census,
+    /// A leader goes on compacting a stream.
     Compaction,
 }
 
 /// Who needs the entries that a job reads.
 #[derive(Clone, Copy, Debug)]
 enum LoadPurpose {
+    /// The catalog is behind the applied entries.
     Catalog,
+    /// The index lacks some entries.
     Gap,
+    /// The leader's cleaner scans old entries, to copy what is live.
     Cleaning,
 }
 
@@ -90,11 +99,15 @@ impl Schedule {
     }
 }
 
-/// The last checkpoint that did not wait for a segment to fill.
+/// The last early checkpoint. A *checkpoint* is a file with the catalog, and is usually written
+/// only when a segment is full.
 #[derive(Debug)]
 struct EarlyCheckpoint {
+    /// The last entry that it covers.
     index: u64,
+    /// Two numbers of its catalog that change whenever a stream or a record is deleted.
     deletions: (u64, u128),
+    /// When these are next compared with the present ones.
     check_at: Duration,
 }
 
@@ -212,7 +225,7 @@ impl<F: DiskFile> Streams<F> {
         }
         let job = self.index.begin_job(wal.spare_bytes());
         if job.is_none() {
-            // A checkpoint that failed is not written again, so no success may follow.
+            // A failed checkpoint is not tried again, so no later success would clear its failure.
             self.schedule.failure = None;
         }
         job
@@ -326,8 +339,10 @@ impl<F: DiskFile> Streams<F> {
     }
 
     /// Requests a checkpoint after a deletion, when an entry is corrupt, and before a stop. Returns
-    /// whether it has. A start must read the entries after the checkpoint, so a corrupt one among
-    /// them would stop it though its records are deleted.
+    /// whether it has.
+    ///
+    /// A node that starts must read all entries after its checkpoint. A corrupt one among them
+    /// would stop it, even if the records of that entry are deleted.
     pub fn checkpoint_early<D: Disk>(
         &mut self,
         wal: &Wal<D>,

@@ -1,8 +1,9 @@
 //! [`Streams`]: keeps the catalog and the index in step with the log.
 //!
 //! The catalog follows the applied entries. It takes them from memory as they are applied, and
-//! otherwise a job reads them. So it may be behind. It may also be ahead, because a head or a
-//! checkpoint brings it:
+//! otherwise a job reads them. So it may be behind. It may also be ahead, if it comes from a
+//! *checkpoint*, a file of this node, or from a *head*, the entry that each trim of the log
+//! appends. The *base* is the last trimmed entry:
 //!
 //! ```text
 //!  base ≤ catalog index ≤ applied     the usual case; readers see the streams as of the catalog
@@ -11,6 +12,9 @@
 //! For example, a new member gets a head that trims up to entry 500, with the catalog as of entry
 //! 900. That catalog names a record whose copy is in entry 880. So the member serves no named
 //! stream before it has applied entry 900.
+//!
+//! A log is *plain* while it has only values of `default`. Its catalog then only counts those. One
+//! entry, whose index is `catalog.since`, ends that and *begins* the real catalog and the index.
 //!
 //! This file has what changes the streams, above all [`Streams::apply`]. `queries.rs` has what only
 //! asks them.
@@ -46,20 +50,27 @@ pub struct Streams<F> {
     /// is behind.
     pub(crate) next_seq: u64,
     pub(crate) leader: Option<Leading<F>>,
-    /// These two outlive a term, so that elections neither repeat a check nor prolong a wait.
+    /// The wait of a trim for a member that lags. It outlives a term, so no election prolongs it.
     pub(crate) member_wait: MemberWait,
+    /// When the limits of a plain log are checked next. No election repeats a check, either.
     pub(crate) plain_check_at: Duration,
+    /// Which background job is next.
     pub(crate) schedule: Schedule,
+    /// Who may use the free space of the disk.
     pub(crate) account: Account,
+    /// The size of the copies that this node has appended since its start, to clean the log.
     pub(crate) relocated_bytes: u64,
     /// The passes of compaction that this node has completed since its start.
     pub(crate) passes: u64,
     /// The size of the survivors that it has appended.
     pub(crate) compacted_bytes: u64,
-    /// Reads fill it, too.
+    /// Two caches for reads, which fill them through `&self`: the times of ranges of records, and
+    /// what the last pages have learnt for the next ones.
     pub(crate) zones: RefCell<Zones>,
     pub(crate) bookmarks: RefCell<Bookmarks>,
+    /// The id of this node's directory, which the files of the index bear.
     incarnation: u128,
+    /// The streams that have changed since [`Self::take_touched`].
     touched: Touched,
 }
 
@@ -115,9 +126,12 @@ impl<F: DiskFile> Streams<F> {
         }
     }
 
-    /// Takes the newest catalog that a directory has, and its index. `marks` are those of the log,
-    /// and `holds(term, index)` says whether it has an entry. `restored` stands for the incarnation
-    /// in the files of a restore.
+    /// Takes the newest catalog that a directory has, and its index: that of the checkpoint, or
+    /// else `of_head`, the one in the log's head.
+    ///
+    /// `marks` has the index and the kind of the log's entries without records, and
+    /// `holds(term, index)` says whether the log has an entry. The files may also bear the
+    /// incarnation `restored`, if a restore has made them.
     pub fn open<D: Disk<File = F>>(
         &mut self,
         (disk, wal): (&mut D, &Wal<D>),
@@ -188,8 +202,8 @@ impl<F: DiskFile> Streams<F> {
         }
     }
 
-    /// Records that the log is truncated from this index on. A catalog has seen committed entries
-    /// only.
+    /// Records that the log is truncated from this index on. The catalog has seen only committed
+    /// entries, so that matters only if the entry that was to begin it goes.
     pub fn truncate(&mut self, from: u64) {
         if self.catalog.is_plain() && self.catalog.since.is_some_and(|since| since >= from) {
             self.catalog.since = None;
@@ -299,9 +313,10 @@ impl<F: DiskFile> Streams<F> {
         self.keep_leader(lead.map(|lead| lead.term));
         self.account.refresh(&self.catalog, now);
         self.bookmarks.get_mut().expire(now);
+        let is_stopping = false;
         Ticked {
             corrupt_file: self.refresh(wal.first_index(), wal),
-            has_checkpoint: self.checkpoint_early(wal, now, is_full, false),
+            has_checkpoint: self.checkpoint_early(wal, now, is_full, is_stopping),
             is_ready: lead.map_or(Ok(false), |lead| self.catch_up(wal, &lead)),
         }
     }

@@ -11,8 +11,11 @@ use crate::format::{EntryBody, Span};
 /// Consecutive batches of a stream.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Run {
+    /// The stream and the numbers of the first batch.
     pub(crate) first: Span,
+    /// The number after the last record.
     pub(crate) next_seq: u64,
+    /// The size of all batches that the stream has had up to the end of the run.
     pub(crate) bytes_after: u64,
 }
 
@@ -21,7 +24,8 @@ pub(crate) struct Run {
 pub(crate) struct Runs(BTreeMap<u64, BTreeMap<u64, Run>>);
 
 impl Runs {
-    /// Adds the batches of an entry that are wanted. A plain record has the size `plain_bytes`.
+    /// Adds the batches of an entry that are wanted. A plain entry has only values of `default`. It
+    /// counts as one batch, in which each record has the size `plain_bytes`.
     pub(crate) fn note(
         &mut self,
         entry: &Entry,

@@ -12,6 +12,16 @@
 //! ```
 //! When space is *short*, the cleaner copies early. When it is *tight*, heavy writers and new
 //! passes wait for that.
+//!
+//! - The *cleaner* frees the log in *steps*: it copies the live records of the oldest sixteenth
+//!   (`PART`), and trims that. Each trim appends a *head*, an entry with the whole catalog.
+//! - A *pass* compacts one stream. It writes the latest record of each key as a new *base*, and
+//!   only then frees the old base and the *tail*, the records that came after that.
+//! - The *disk's reserve* is the setting `storage.disk_reserve`. The *cleaning reserve* comes on
+//!   top, and is [`Sizes::reserve`]. For a log of 32 GiB with segments of 64 MiB and a head of
+//!   1 MiB, it is 2 GiB of copies + 16 heads + 4 segments, or about 2.3 GiB.
+//!
+//! [`Streams::sizes`] takes the measurements, and the methods of [`Sizes`] are the limits above.
 
 use std::time::Duration;
 
@@ -45,15 +55,16 @@ pub(crate) struct Sizes {
     pub(crate) used: u64,
     /// That part, with the ends of segments that stay unused.
     pub(crate) occupied: u64,
+    /// The size of one segment.
     pub(crate) segment: u64,
     /// The space that large entries need beyond the usual reserves.
     pub(crate) oversize: u64,
-    /// The free space above the reserve of the configuration.
+    /// The free space above the disk's reserve.
     pub(crate) spare: u64,
-    /// By how much the log may grow. It includes the rest of the newest segment, and counts full
-    /// peers.
+    /// By how much the log may grow: `spare` and the rest of the newest segment. While records are
+    /// refused, it is what the fullest disk has left, with a part of that disk's reserve.
     pub(crate) room: u64,
-    /// How much less space the followers have that commits need.
+    /// How much less `spare` the fullest follower has, among those that a majority needs.
     pub(crate) shortfall: u64,
     /// The space for the requests that are in flight when their writers are slowed.
     pub(crate) in_flight: u64,
@@ -68,18 +79,21 @@ pub(crate) struct Sizes {
 }
 
 impl Sizes {
-    /// Returns the free space that cleaning needs: for the copies of one step, for the heads of one
-    /// round, and for the segments that it cannot fill.
+    /// Returns the cleaning reserve: the free space that the cleaner needs to get through the log.
     pub(crate) const fn reserve(&self) -> u64 {
-        self.files / PART + PART * self.head + 4 * self.segment + self.oversize
+        let copies_of_one_step = self.files / PART;
+        let heads_of_all_steps = PART * self.head;
+        let partly_filled_segments = 4 * self.segment;
+        copies_of_one_step + heads_of_all_steps + partly_filled_segments + self.oversize
     }
 
-    /// Returns the free space that records must leave.
+    /// Returns the free space that records must leave: the cleaning reserve, and that for a pass.
     pub(crate) const fn reserved(&self) -> u64 {
         self.reserve() + self.pass
     }
 
-    /// Returns the part of the reserve that others may use. Cleaning then takes smaller steps.
+    /// Returns the part of the cleaning reserve that others may use: half a step, and a segment.
+    /// Cleaning then takes smaller steps.
     const fn lendable(&self) -> u64 {
         self.files / PART / 2 + self.segment
     }
@@ -89,15 +103,18 @@ impl Sizes {
         bytes.saturating_sub(self.shortfall).saturating_sub(self.in_flight)
     }
 
+    /// Returns whether less is free than twice the cleaning reserve and twice the largest base.
     pub(crate) const fn is_short(&self) -> bool {
         self.usable(self.spare) / 2 < self.reserve() + self.base
     }
 
     /// Returns by how much the log may grow while a pass still leaves the room for the next one.
     pub(crate) const fn room_until_tight(&self) -> u64 {
-        // The copies of one step of cleaning must not make the disk full, either.
+        // The copies of one step must not make the disk full, either. So half the reserve and half
+        // a step come on top of the reserve.
         let for_cleaning = self.reserve() * 3 / 2 + self.files / PART / 2;
-        self.usable(self.room).saturating_sub(for_cleaning + 2 * self.base)
+        let for_two_passes = 2 * self.base;
+        self.usable(self.room).saturating_sub(for_cleaning + for_two_passes)
     }
 
     pub(crate) const fn is_tight(&self) -> bool {
@@ -128,7 +145,8 @@ impl Sizes {
         (bytes + unused).saturating_sub(self.freeable)
     }
 
-    /// Returns how many dead bytes are not worth copying so many live ones.
+    /// Returns how many dead bytes the log may have before the cleaner copies. Usually they must
+    /// outweigh the `live` ones. When space is short, a little less than the reserve is enough.
     pub(crate) const fn dead_max(&self, live: u64, is_short: bool) -> u64 {
         if is_short {
             self.reserve() - 2 * self.segment
@@ -143,16 +161,17 @@ impl Sizes {
         self.usable(self.spare).saturating_add(self.freeable).saturating_sub(self.reserved())
     }
 
+    /// Returns whether small entries have room. They may borrow half of what is lendable.
     pub(crate) const fn takes_small_entries(&self) -> bool {
         self.room >= self.reserved() - self.lendable() / 2
     }
 
-    /// Returns how many bytes a compaction may write.
+    /// Returns how many bytes a pass may write. It may borrow all that is lendable.
     pub(crate) const fn room_for_pass(&self) -> u64 {
         self.room.saturating_sub(self.reserve() - self.lendable())
     }
 
-    /// Returns how many bytes its temporary file may take.
+    /// Returns how many bytes the temporary file of a pass may take: half of what is not reserved.
     pub(crate) const fn room_for_spill(&self) -> u64 {
         self.spare.saturating_sub(self.reserved()) / 2
     }
@@ -161,12 +180,16 @@ impl Sizes {
 /// The inputs of [`Sizes`] that the log and the catalog do not show at a glance.
 #[derive(Default, Debug)]
 pub(crate) struct Account {
+    /// When the next search for the following two is due.
     search_at: Duration,
-    /// The size of the largest base, and the id of the stream whose pass needs the most.
+    /// The size of the largest base.
     base_bytes: u64,
+    /// The id of the stream whose pass needs the most space.
     neediest: Option<u64>,
+    /// Whether this leader refuses records because of full disks.
     pub(super) refuses_records: bool,
     pub(super) followers: Followers,
+    /// See [`Sizes::shortfall`].
     shortfall: u64,
     /// The bytes that requests may add before the next tick. A burst is faster than any report of a
     /// full disk.
@@ -191,25 +214,30 @@ pub enum Followers {
 }
 
 /// Returns the most that the latest records take of a stream which has filled a disk of the planned
-/// size.
+/// size. Operators plan for a compacted stream of 2.5 times its latest records, so that is 2/5.
 const fn latest_max(stream_bytes: u64) -> u64 {
     stream_bytes / 5 * 2
 }
 
-/// Returns the space to keep for a stream's pass. A pass frees about as much as the tail has, so a
-/// short one earns little.
+/// Returns the space to keep for a stream's pass: the expected size of its next base, less what is
+/// written of that. A pass frees about as much as the tail has, so no more than that is kept.
 fn needed_by(catalog: &Catalog, stream: &Stream) -> u64 {
     let bytes = catalog.bytes_of(stream);
     let tail = stream.extent.live_bytes();
     let written = stream.compacted().next.map_or(0, |id| catalog.extent(id).live_bytes());
-    (bytes - tail).max(latest_max(bytes)).min(tail).saturating_sub(written)
+    let base = bytes - tail;
+    let next_base = base.max(latest_max(bytes));
+    next_base.min(tail).saturating_sub(written)
 }
 
 /// Returns what small reserves lack for three large entries: the last one of a client, and two
 /// copies before a trim.
 fn oversize<D: Disk>(wal: &Wal<D>) -> u64 {
+    // The four segments of the cleaning reserve count, and three quarters of the disk's reserve.
     let usual = 4 * wal.segment_bytes().max(LARGE_BYTES_MIN) + wal.reserve_bytes() / 4 * 3;
-    (3 * wal.largest_segment_bytes().min(LARGE_BYTES_MAX)).saturating_sub(usual)
+    // An entry that exceeds a segment gets one of its own size.
+    let largest_entry = wal.largest_segment_bytes().min(LARGE_BYTES_MAX);
+    (3 * largest_entry).saturating_sub(usual)
 }
 
 impl Account {
@@ -219,14 +247,14 @@ impl Account {
             return;
         }
         // An open transaction can let a stream grow large before its first pass.
-        let held = catalog.transactions.open_streams().chain(self.neediest.take());
-        let held = held.filter_map(|id| Some((id, catalog.get(id)?)));
+        let other_ids = catalog.transactions.open_streams().chain(self.neediest.take());
+        let others = other_ids.filter_map(|id| Some((id, catalog.get(id)?)));
         self.search_at = now + INTERVAL;
         self.base_bytes = 0;
         // Streams rank by what their pass needs, and then by the size of their base.
         let mut highest_rank = (0, 0);
         let with_base = catalog.configured().filter(|(_, stream)| stream.base().is_some());
-        for (id, stream) in with_base.chain(held) {
+        for (id, stream) in with_base.chain(others) {
             let base_bytes = catalog.bytes_of(stream) - stream.extent.live_bytes();
             let rank = (needed_by(catalog, stream), base_bytes);
             let matters = rank > highest_rank || base_bytes > self.base_bytes;
@@ -289,6 +317,7 @@ impl<F: DiskFile> Streams<F> {
             sizes.room = account.room_in_reserve(wal, sizes.reserve());
         }
         if matches!(account.followers, Followers::Full) {
+            // Nothing is known of that follower's space, so a pass gets none.
             sizes.room -= sizes.room_for_pass();
         }
         sizes
@@ -331,12 +360,19 @@ impl<F: DiskFile> Streams<F> {
         fits_on_followers && (!is_full || wal.has_space_for(1, bytes, true))
     }
 
+    /// Returns whether so many bytes fit on a majority, if this node's disk counts as full.
+    fn has_space_if_full<D: Disk>(&self, wal: &Wal<D>, bytes: usize) -> bool {
+        let is_full = true;
+        self.has_space_for_copies(wal, is_full, bytes)
+    }
+
     /// Returns whether one entry with records would leave no space for copies. Only small reserves
     /// allow that.
     pub fn exceeds_reserves<D: Disk>(&self, wal: &Wal<D>, bytes: usize) -> bool {
-        bytes as u64 > LARGE_BYTES_MIN.max(wal.reserve_bytes() / 4)
+        let is_large = bytes as u64 > LARGE_BYTES_MIN.max(wal.reserve_bytes() / 4);
+        is_large
             && self.catalog.has_had_named_streams()
-            && !self.has_space_for_copies(wal, true, bytes + bytes / 2)
+            && !self.has_space_if_full(wal, bytes + bytes / 2)
     }
 
     /// Returns whether a leader that refuses records still takes so many bytes of dead letters. No
@@ -349,12 +385,11 @@ impl<F: DiskFile> Streams<F> {
     ) -> bool {
         let mut sizes = self.sizes(wal, request_bytes);
         sizes.room = self.account.room_in_reserve(wal, sizes.reserve());
-        letter_bytes as u64 <= sizes.room_for_pass()
-            && self.has_space_for_copies(wal, true, letter_bytes)
+        letter_bytes as u64 <= sizes.room_for_pass() && self.has_space_if_full(wal, letter_bytes)
     }
 
-    /// Returns whether a leader that refuses records still takes requests that neither have any nor
-    /// free space.
+    /// Returns whether a leader that refuses records still takes small entries, such as commits of
+    /// offsets. Those have no records, and free no space.
     pub fn takes_small_entries<D: Disk>(&self, wal: &Wal<D>, request_bytes: usize) -> bool {
         let mut sizes = self.sizes(wal, request_bytes);
         sizes.room = self.account.room_in_reserve(wal, sizes.reserve());

@@ -1,10 +1,14 @@
 //! Holds back the writers of a topic whose retention or compaction waits for a queue, before that
 //! topic fills the disks for all.
 //!
-//! *Room* is the space that records can still take. Such a topic may grow until it is as large as
-//! that. Requests that finish jobs may then take half of the rest. Without them, workers that write
-//! their results to such a topic could never finish the jobs for which it, or the next topic of a
-//! chain, is waiting.
+//! *Room* is the space that records can still take, so it shrinks as a topic grows. A topic that is
+//! as large as the room is *held*: its writers are refused.
+//!
+//! Requests that finish jobs may still write to it, until it has taken half of the room that was
+//! left. Otherwise a worker that writes its results to a held topic could never finish the jobs for
+//! which that topic, or the next one of a chain, is waiting.
+//!
+//! For example, a topic of 2 GiB with 10 GiB of room is held at 6 GiB, and takes results up to 9.
 //!
 //! A limit of a week may not be due before the disks are full. So the unfinished jobs of a topic
 //! that is still within its limits count in the same way.
@@ -62,7 +66,7 @@ pub(crate) struct Backlogs {
 
 impl Backlogs {
     /// Takes the situation of a tick. `waiting` has the ids of the streams that wait, each with its
-    /// queue.
+    /// queue. `tip` is the catalog as of the end of the log.
     pub(crate) fn plan<'a>(
         &mut self,
         node: &NodeView,

@@ -6,7 +6,12 @@
 //! 2. *What did a corrupt entry hold?* If no node can repair it, but all live records are found in
 //!    other entries, the cleaner can trim it and nothing is lost.
 //!
-//! A leader takes one only while it is short of space, or has such an entry.
+//! A leader takes one only while it is short of space, or has such an entry. The answers are its
+//! [`Tally`].
+//!
+//! The index has a *row* for each batch, which names its entry. A batch is *live* while its stream
+//! holds one of its records. Each corrupt entry counts as dead until a live row names it. *Plain*
+//! entries have only values of `default`. They have no rows, so their headers are counted instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -125,6 +130,7 @@ impl<F: DiskFile> Census<F> {
 #[derive(Debug)]
 pub(crate) struct CensusJob<F> {
     begun_at: Duration,
+    /// Whether all files are read, or else that one of them is corrupt.
     is_done: Result<bool, Corrupt>,
     /// The live records of each stream.
     live: BTreeMap<u64, Range<u64>>,
@@ -135,6 +141,7 @@ pub(crate) struct CensusJob<F> {
     intact: Runs,
     /// The first entry whose live batches have no later copies.
     from: u64,
+    /// The size that the catalog counts for each plain record.
     plain_bytes: u64,
     /// The entry with the last copy of plain records that was counted.
     plain_index: u64,
@@ -172,6 +179,7 @@ impl<F: DiskFile> CensusJob<F> {
     /// Counts the plain entries, which have no rows, by their headers.
     fn count_plain(&mut self, view: &LeaderView<'_>) {
         let catalog = view.catalog;
+        // The plain entries end at `since`, the entry that begins the catalog.
         let plain = self.from..view.catalog.since.unwrap_or(0);
         if plain.is_empty() {
             return;
@@ -184,6 +192,7 @@ impl<F: DiskFile> CensusJob<F> {
         let seqs_of = |first, end| Some(span_of(first)?.first_seq..span_of(end)?.first_seq);
         if let Some(seqs) = seqs_of(plain.start, plain.end) {
             let count = seqs.end.saturating_sub(seqs.start.max(catalog.default_seqs().start));
+            // They take at most the files up to the segment in which they end.
             let last = view.segments.iter().find(|end| end.index >= plain.end);
             self.tally.plain_counted = count * catalog.plain_bytes;
             self.tally.plain_stored = view.sizes.files - last.map_or(0, |last| last.bytes_after);
@@ -243,11 +252,14 @@ impl<F: DiskFile> CensusJob<F> {
             self.intact.note_numbers(span.stream, span.first_seq..span.next_seq());
         }
         let as_plain = |count: u64| count.saturating_mul(self.plain_bytes);
-        if span.stream != DEFAULT_ID || span.bytes_before != as_plain(span.first_seq) {
+        // Only plain records come before a copy of plain records, so its sizes give it away.
+        let is_plain = span.stream == DEFAULT_ID && span.bytes_before == as_plain(span.first_seq);
+        if !is_plain {
             self.tally.batches += 1;
             return;
         }
         self.tally.plain_counted += as_plain(span.count.into());
+        // Several copies may share an entry, whose size counts once.
         if std::mem::replace(&mut self.plain_index, place.index) != place.index {
             self.tally.plain_stored += u64::from(place.bytes);
         }

@@ -14,10 +14,21 @@
 //!     ▲◄───── the batch dies ────┘                                      │
 //!     └──────────────────── the end of the step ────────────────────────┘
 //!
-//!  base ≤ secured, scanned ≤ catalog index
-//!         │        └ each live batch up to here has a copy, perhaps still in memory or in flight
-//!         └ the copies are applied, so a trim may remove all up to here
+//!  secured, scanned ≤ catalog index                        all three are indexes of entries
+//!  │        └ each live batch up to here has a copy, perhaps still in memory or in flight
+//!  └ the copies are applied, so a trim may remove all up to here
 //! ```
+//! On each tick, [`Cleaner::plan`] chooses the stage and proposes trims. A background job reads the
+//! next entries for [`Cleaner::scan`], which proposes the copies.
+//!
+//! - A batch is *live* while its stream holds one of its records, and *dead* after that.
+//! - A *step* is the segments that are copied and then trimmed together, usually a sixteenth of the
+//!   log. A *round* is as many steps as it takes to go through the whole log once.
+//! - A *group* is the copies that are sorted by stream and appended together.
+//! - A *head* is the entry that each trim appends, with the catalog and the remembered requests.
+//! - The *tally* is the result of the last *census*, a count of the live batches in the index. It
+//!   corrects the catalog's estimate of the live bytes, and knows which corrupt entries are dead.
+//!
 //! The rules:
 //! 1. A batch is dead only if the applied catalog says so of all its records.
 //! 2. A trim waits until the copies are applied, and its head holds the applied catalog.
@@ -27,8 +38,9 @@
 //! 6. Only entries before the last request are copied, so cleaning ends when requests do.
 //!
 //! A corrupt entry that no node can repair would stop the scan, backups and new members. If it
-//! holds nothing live (`census.rs`), the leader copies all that is live before it, and trims it. It
-//! does the same for an entry that `tercet clean` names, but then waits for the members.
+//! holds nothing live, it becomes the *goal*: the leader copies all that is live before it, and
+//! trims it. It does the same for an entry that `tercet clean` names, but then waits for members
+//! that lag.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -46,6 +58,9 @@ use crate::format::{EntryBody, Span};
 
 /// The most bytes of copies in one entry, unless one request was larger.
 const RELOCATE_BYTES: usize = 256 << 10;
+/// An entry with copies takes at most this part of a segment. The next entry that does not fit
+/// begins a new segment, so larger ones would leave more of each unused.
+const ENTRY_PART: usize = 32;
 /// The most bytes of copies that are sorted together. A write of a client may have to wait for them
 /// all.
 const GROUP_BYTES: usize = 2 << 20;
@@ -63,7 +78,8 @@ pub(crate) enum CleanerStage {
     Copying { until: u64, waiting: Copies },
 }
 
-/// A round through the log that has begun because records were refused.
+/// A *rescue*: a round through the log that has begun because full disks made the leader refuse
+/// records.
 #[derive(Clone, Copy, Debug)]
 struct RescueRound {
     /// The round ends when this entry is trimmed.
@@ -75,8 +91,9 @@ struct RescueRound {
 #[derive(Debug)]
 pub(crate) struct Cleaner {
     pub(crate) stage: CleanerStage,
-    /// The two marks that the head of this file draws. [`Self::check`] asserts their order.
+    /// The last entry that the scan has passed.
     scanned: u64,
+    /// The last entry that a trim may remove, because all copies up to it are applied.
     secured: u64,
     /// The index that the catalog must reach before the scan goes on: that of the last copies, or
     /// at first the end of the log, which may hold copies of the last leader.
@@ -95,9 +112,11 @@ pub(crate) struct Cleaner {
     /// The size of a group; `None` while space is short, because a group takes more, and may be
     /// copied twice.
     group_bytes: Option<usize>,
+    /// The batches that the log has twice, because a leader failed within a group.
     duplicates: Duplicates,
     /// The last index at the last moment at which records were refused.
     refused_at: u64,
+    /// The measured sizes of plain records, for which the catalog only has an average.
     plain: PlainSizes,
     rescue: Option<RescueRound>,
     /// The fewest dead bytes since the last rescue. Heads are dead, too, so another one would not
@@ -133,6 +152,7 @@ impl Cleaner {
         }
     }
 
+    /// Asserts the order of the indexes, as the first comment of this file draws it.
     fn check(&self, catalog: &Catalog) {
         let Self { scanned, secured, .. } = *self;
         let index = catalog.index();
@@ -147,7 +167,8 @@ impl Cleaner {
         }
     }
 
-    /// Decides how the scan goes on, and returns what is to be appended now.
+    /// Decides how the scan goes on, and returns what is to be appended now. `wait` limits how long
+    /// a member that lags may hold a trim back.
     pub(crate) fn plan(
         &mut self,
         view: &LeaderView<'_>,
@@ -156,17 +177,20 @@ impl Cleaner {
     ) -> Vec<Proposal> {
         let catalog = view.catalog;
         self.check(catalog);
-        let corrupt = tally.dead_prefix(view.corrupt.iter().copied());
-        let goal = corrupt.last().copied();
+        // The corrupt entries before the first one that may hold something live.
+        let dead_corrupt = tally.dead_prefix(view.corrupt.iter().copied());
+        let goal = dead_corrupt.last().copied();
         self.observe(view, goal);
         self.plan_rescue(view, tally);
         self.check(catalog);
+
         // No job can read a corrupt entry, but the census has shown that these hold nothing live.
         let next = self.next_slice(catalog, view.log.first_index()).map(|slice| *slice.start());
-        if let Some(next) = next.filter(|next| corrupt.contains(next)) {
-            let passed = (next..).take_while(|index| corrupt.binary_search(index).is_ok());
+        if let Some(next) = next.filter(|next| dead_corrupt.contains(next)) {
+            let passed = (next..).take_while(|index| dead_corrupt.binary_search(index).is_ok());
             return self.pass(catalog, passed.map(|index| (index, None)));
         }
+
         if view.node.is_trimming {
             return Vec::new();
         }
@@ -208,10 +232,10 @@ impl Cleaner {
 
     /// Begins a step of copying, if space, the corrupt entry `goal` or an operator calls for one.
     fn begin_copying(&mut self, view: &LeaderView<'_>, tally: &Tally, goal: Option<u64>) {
-        let step = view.segments.get(view.count_with(step_bytes(view)) - 1);
-        let step_end = step.map_or(u64::MAX, |step| step.index);
+        let last_segment = view.segments.get(step_segments(view) - 1);
+        let step_end = last_segment.map_or(u64::MAX, |segment| segment.index);
         let for_goal = goal.max(self.wanted_index(view)).map(|goal| goal.min(step_end));
-        // Only entries before the last request are copied for space (rule 6).
+        // Only entries before that of the last request, `changed`, are copied for space (rule 6).
         let for_space =
             if self.scanned < view.catalog.changed { self.plan_copies(view, tally) } else { None };
         if let Some(until) = for_space.max(for_goal)
@@ -242,7 +266,8 @@ impl Cleaner {
         matches!(&self.stage, CleanerStage::Copying { waiting, .. } if !waiting.is_empty())
     }
 
-    /// Moves `secured` as far as the copies are applied.
+    /// Moves `secured` as far as the copies are applied. The catalog's `cleaned` says how far that
+    /// is, also for the copies of an earlier leader.
     fn secure(&mut self, catalog: &Catalog) {
         if catalog.index() >= self.awaited && !self.has_waiting_copies() {
             self.secured = self.scanned;
@@ -253,10 +278,11 @@ impl Cleaner {
     /// Fits the entries and the groups of copies to the segments and to the free space.
     fn choose_sizes(&mut self, view: &LeaderView<'_>) {
         self.entry_bytes = match usize::try_from(view.sizes.segment) {
-            Ok(segment) if segment > RELOCATE_BYTES => RELOCATE_BYTES.min(segment / 32),
+            Ok(segment) if segment > RELOCATE_BYTES => RELOCATE_BYTES.min(segment / ENTRY_PART),
             // An entry that exceeds a segment gets one of its own size.
             Ok(_) | Err(_) => RELOCATE_BYTES,
         };
+        // A group has a quarter of a segment, but one entry at least and `GROUP_BYTES` at most.
         let quarter = usize::try_from(view.sizes.segment / 4).unwrap_or(usize::MAX);
         self.group_bytes =
             (!self.is_short_of_space(view)).then(|| quarter.clamp(self.entry_bytes, GROUP_BYTES));
@@ -287,7 +313,8 @@ impl Cleaner {
             self.slowest = view.node.slowest;
             self.slowest_moved_at = view.node.now;
         }
-        // A member that falls behind a trim has to download all live records again.
+        // It is far behind if it lacks the end of the last but one full segment. A member that
+        // falls behind a trim has to download all live records again.
         view.segments.iter().nth_back(1).is_some_and(|end| self.awaits_member(view, end.index))
     }
 
@@ -316,20 +343,24 @@ impl Cleaner {
 
     /// Returns the last entry of the segments that a trim should remove now.
     fn plan_trim(&self, view: &LeaderView<'_>, wait: &mut MemberWait) -> Option<u64> {
-        let least = view.count_with(step_bytes(view));
-        let secured = view.count_with_head(view.count_up_to(self.secured));
-        let ready = if secured < least { 0 } else { secured };
+        // All counts here are numbers of segments, from the oldest on.
+        let step_count = step_segments(view);
+        let secured_count = view.count_up_to(self.secured);
+        // If the head cannot hold all remembered requests, their entries have to stay.
+        let trimmable_count = view.count_with_head(secured_count);
+        let ready_count = if trimmable_count < step_count { 0 } else { trimmable_count };
         // An operator waits for `tercet clean`, so a stalled member gets a shorter timeout.
         let is_hurried =
             self.wanted >= view.log.first_index() && !self.awaits_member(view, self.secured);
-        let count = if is_hurried { ready } else { wait.limit(view, ready) };
-        if count < least {
+        let count = if is_hurried { ready_count } else { wait.limit(view, ready_count) };
+        if count < step_count {
             return None;
         }
         let last = view.segments[count - 1].index;
         (last >= view.log.first_index()).then_some(last)
     }
 
+    /// Returns the size of all streams, and what plain records take beyond the catalog's average.
     fn live_bytes(&self, view: &LeaderView<'_>) -> u64 {
         // The excess is an estimate, and must not keep a full disk from being cleaned.
         let is_full = view.node.is_full || view.node.refuses_records;
@@ -337,26 +368,29 @@ impl Cleaner {
         view.catalog.live_bytes().saturating_add(if is_full { 0 } else { excess })
     }
 
+    /// Returns the written bytes of the log that a round would free.
     fn dead_bytes(&self, view: &LeaderView<'_>, tally: &Tally) -> u64 {
         // Small batches count for several times the bytes that their copies take.
         view.sizes.used.saturating_sub(self.live_bytes(view).saturating_sub(tally.overcount()))
     }
 
-    /// While records are refused, fewer dead bytes than usual are worth one round through the log.
+    /// Begins or ends a rescue. While records are refused, fewer dead bytes than usual are worth
+    /// one round through the log.
     fn plan_rescue(&mut self, view: &LeaderView<'_>, tally: &Tally) {
         let dead = self.dead_bytes(view, tally);
         let sizes = &view.sizes;
-        let least = sizes.files / PART / 2 + sizes.segment / 2;
+        // A rescue must free half of a usual step, and half a segment.
+        let gain_min = sizes.files / PART / 2 + sizes.segment / 2;
         let live = view.catalog.live_bytes();
         let is_over =
-            |round: &mut RescueRound| round.last_index < view.log.first_index() || dead < least;
+            |round: &mut RescueRound| round.last_index < view.log.first_index() || dead < gain_min;
         self.dead_min = match self.rescue.take_if(is_over) {
             // The round may have copied what was deleted meanwhile, and another one would free
             // that.
             Some(round) => dead.saturating_sub(round.live_bytes.saturating_sub(live)),
             None => self.dead_min.min(dead),
         };
-        if view.node.refuses_records && self.rescue.is_none() && dead > self.dead_min + least {
+        if view.node.refuses_records && self.rescue.is_none() && dead > self.dead_min + gain_min {
             self.rescue = Some(RescueRound { last_index: view.catalog.index(), live_bytes: live });
         }
     }
@@ -364,23 +398,26 @@ impl Cleaner {
     /// Returns the index up to which live batches are worth copying now.
     fn plan_copies(&self, view: &LeaderView<'_>, tally: &Tally) -> Option<u64> {
         let overdue = self.overdue_bytes(view, tally)?;
-        let count = view.count_with(overdue).min(view.segments.len());
-        view.segments.get(count.max(view.count_with(step_bytes(view))) - 1).map(|end| end.index)
+        let overdue_count = view.count_with(overdue).min(view.segments.len());
+        let count = overdue_count.max(step_segments(view));
+        view.segments.get(count - 1).map(|end| end.index)
     }
 
     /// Returns by how much the log is too large, or `None` if too little is dead for any copying.
     fn overdue_bytes(&self, view: &LeaderView<'_>, tally: &Tally) -> Option<u64> {
         let sizes = &view.sizes;
         let live = self.live_bytes(view);
-        if self.is_short_of_space(view) {
-            let is_due =
-                self.dead_bytes(view, tally) > sizes.dead_max(live, true) || self.rescue.is_some();
-            // The reserve has room for the copies of one step only.
+        let is_short = self.is_short_of_space(view);
+        let dead_max = sizes.dead_max(live, is_short);
+        if is_short {
+            let is_due = self.dead_bytes(view, tally) > dead_max || self.rescue.is_some();
+            // With 0, the caller copies one step. The reserve has no room for more.
             return is_due.then_some(0);
         }
         let dead = sizes.used.saturating_sub(live);
-        let of_dead = dead.checked_sub(sizes.dead_max(live, false));
-        // Large batches leave up to half of each segment unused, and so do their copies.
+        let of_dead = dead.checked_sub(dead_max);
+        // Large batches leave up to half of each segment unused, and so do their copies. So even a
+        // clean log may occupy twice its live bytes, and the limit lies above that, at 7/3.
         let files_max = (live / 3).saturating_mul(7).saturating_add(sizes.reserve());
         let of_files = sizes.occupied.checked_sub(files_max);
         of_dead.max(of_files)
@@ -423,6 +460,7 @@ impl Cleaner {
         entries: impl Iterator<Item = (u64, Option<&'a Entry>)>,
     ) -> Vec<Proposal> {
         let entry_bytes = self.group_bytes.map(|_| self.entry_bytes);
+        // `until` is 0 unless a step is being copied, so that any live batch blocks the scan.
         let (until, mut waiting) = match std::mem::replace(&mut self.stage, CleanerStage::Skipping)
         {
             CleanerStage::Copying { until, waiting } => (until, waiting),
@@ -432,7 +470,7 @@ impl Cleaner {
         // miss.
         waiting.retain(|(span, _)| catalog.is_live(span));
         let mut proposals = Vec::new();
-        let mut bytes = bytes_of(&waiting);
+        let mut waiting_bytes = bytes_of(&waiting);
         for (index, entry) in entries {
             let mut live = entry.map_or_else(Vec::new, |entry| live_batches(catalog, entry));
             live.retain(|(span, _)| !self.duplicates.is_copied(index, span));
@@ -443,11 +481,12 @@ impl Cleaner {
                 self.stage = CleanerStage::Blocked(*span);
                 break;
             }
-            if bytes + bytes_of(&live) > self.group_bytes.unwrap_or(self.entry_bytes) {
+            // A full group is appended. It states that all before this entry is copied.
+            if waiting_bytes + bytes_of(&live) > self.group_bytes.unwrap_or(self.entry_bytes) {
                 proposals.extend(relocate(self.scanned, std::mem::take(&mut waiting), entry_bytes));
-                bytes = 0;
+                waiting_bytes = 0;
             }
-            bytes += bytes_of(&live);
+            waiting_bytes += bytes_of(&live);
             self.note_copies(catalog, entry, &live);
             waiting.extend(live);
             self.scanned = index;
@@ -461,7 +500,8 @@ impl Cleaner {
         proposals
     }
 
-    /// Learns what it can from the batches of an entry that get copies.
+    /// Notes, for the batches of an entry that get copies, their true sizes, whether they begin
+    /// with deleted records, and whether the log may have them twice.
     fn note_copies(&mut self, catalog: &Catalog, entry: Option<&Entry>, copies: &Copies) {
         for (span, bytes) in copies {
             self.plain.note(catalog, span, bytes.len());
@@ -494,8 +534,15 @@ impl Cleaner {
     }
 }
 
-/// Returns how many bytes one step removes at least.
+/// Returns how many segments one step removes at least.
+fn step_segments(view: &LeaderView<'_>) -> usize {
+    view.count_with(step_bytes(view))
+}
+
+/// Returns how many bytes one step removes at least. Each trim costs a head, so that is a sixteenth
+/// of the log (`PART`) if the copies have room, and never less than three heads (`HEAD_TIMES`).
 fn step_bytes(LeaderView { sizes, .. }: &LeaderView<'_>) -> u64 {
+    // The free space of the fullest disk that commits need, with a margin of two segments.
     let room = (sizes.spare - sizes.shortfall).min(sizes.room).saturating_sub(2 * sizes.segment);
     (sizes.files / PART).min(room).max(HEAD_TIMES * sizes.head)
 }

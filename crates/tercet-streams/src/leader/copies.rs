@@ -1,4 +1,5 @@
-//! The entries with a cleaner's copies.
+//! The entries with a cleaner's copies. The cleaner copies the *live* batches of old entries, those
+//! whose records are not all deleted, so that the log can be trimmed.
 //!
 //! A checksum covers a whole entry, so a reader pays for all streams in it. The cleaner therefore
 //! collects copies, and appends them as a *group* in which each stream has entries of its own:
@@ -7,9 +8,9 @@
 //!  entries 1 to 6    [a1] [b1] [a2] [c1] [b2] [a3]
 //!  their copies      [0: a1 a2 a3] [0: b1 b2] [6: c1]
 //! ```
-//! Only the last entry says how far the log is cleaned. If a leader fails within a group, the next
-//! one copies all of it again. [`Duplicates`] lets the following round drop the batches that the
-//! log then has twice.
+//! Only the last entry says how far the log is cleaned: 6 here, and the others say 0. If a leader
+//! fails within a group, the next one copies all of it again. The log then has some batches twice.
+//! When the cleaner gets to these, [`Duplicates`] lets it copy only one of each.
 
 use std::collections::BTreeMap;
 
@@ -22,9 +23,9 @@ use crate::catalog::Catalog;
 use crate::format::plain::Plain;
 use crate::format::{BatchContent, EncodedBatch, EntryBody, Span};
 
-/// In a group with more streams, the small ones share entries of this size, which a disk reads
-/// whole anyway.
+/// In a group with more streams, the small ones share entries of [`BLOCK_BYTES`].
 const STREAMS_MAX: usize = 512;
+/// A disk reads so many bytes whole anyway.
 const BLOCK_BYTES: usize = 4096;
 /// The most duplicates that are remembered.
 const DUPLICATES_MAX: usize = 1 << 17;
@@ -36,8 +37,8 @@ pub(crate) fn bytes_of(copies: &[(Span, Bytes)]) -> usize {
     copies.iter().map(|(_, bytes)| bytes.len()).sum()
 }
 
-/// Returns the entries with these copies, which complete those up to the entry `cleaned`. They are
-/// a group with up to `entry_bytes` in each, or else one entry.
+/// Returns the entries with these copies. With them, each live batch up to the entry `cleaned` has
+/// a copy. They are a group with up to `entry_bytes` in each entry, or one entry if that is `None`.
 pub(crate) fn relocate(
     cleaned: u64,
     mut copies: Copies,
@@ -78,10 +79,10 @@ impl NewEntry {
     }
 }
 
-/// The batches that the scan has copied from incomplete groups, by stream and first record. Each
-/// has an index after which its copy lies.
+/// The batches that the cleaner has copied from incomplete groups.
 #[derive(Debug)]
 pub(crate) struct Duplicates {
+    /// For the stream and the first record of each, an index after which its new copy lies.
     copied: BTreeMap<(u64, u64), u64>,
     /// The batches of the group that is being scanned.
     group: Vec<((u64, u64), u64)>,
@@ -95,8 +96,8 @@ impl Duplicates {
         self.copied.get(&(span.stream, span.first_seq)).is_some_and(|after| index <= *after)
     }
 
-    /// Records that these batches of the next entry get copies after `last_index`. `cleaned` is
-    /// from its [`EntryBody`].
+    /// Records that these batches of the next entry get copies after `last_index`. `cleaned` is how
+    /// far that entry says the log is cleaned, or `None` if it is no entry with copies.
     pub(crate) fn note(&mut self, cleaned: Option<u64>, copies: &Copies, last_index: u64) {
         match cleaned {
             // The group goes on.
@@ -123,6 +124,7 @@ pub(crate) fn live_batches(catalog: &Catalog, entry: &Entry) -> Copies {
         let live = body.batches().filter(|batch| catalog.is_live(&batch.span));
         return live.map(|batch| (batch.span, Bytes::copy_from_slice(batch.bytes))).collect();
     }
+    // A plain entry has only values of `default`, and no batch. Its copy is encoded as one.
     let span = Span::plain(&entry.header, catalog.plain_bytes);
     if span.count == 0 || !catalog.is_live(&span) {
         return Vec::new();

@@ -44,8 +44,11 @@ pub(crate) struct CountJob<F> {
 
 #[derive(Debug)]
 enum CountStep<F> {
+    /// The owner of the streams looks for the next records of the read.
     Find(Box<Reading>),
+    /// A job reads them from the disk.
     Read(PendingRecords<F>),
+    /// The step was taken out, and is being carried out.
     Gone,
 }
 
@@ -63,6 +66,7 @@ pub(crate) struct RecordCounts<F> {
     answers: BTreeMap<u64, CountAnswer>,
     /// The counts that are due. The streams take turns.
     due: BTreeMap<u64, CountQuestion>,
+    /// The stream that had the last turn.
     last_id: u64,
     /// The count is here between two of its jobs.
     paused: Option<Box<CountJob<F>>>,
@@ -91,9 +95,11 @@ impl<F: DiskFile> RecordCounts<F> {
     ) -> u64 {
         // An open transaction may still be aborted, so its records do not count yet.
         let stable_seq = catalog.stable_seq(id, stream);
+        // Without holes the records to keep would begin here. Holes only move that place back.
         let highest_seq = stable_seq.saturating_sub(limit);
         let next_seq = stream.extent.next_seq;
-        if stream.holes_seq() <= highest_seq || highest_seq <= catalog.seqs_of(stream).start {
+        let has_no_later_holes = stream.holes_seq() <= highest_seq;
+        if has_no_later_holes || highest_seq <= catalog.seqs_of(stream).start {
             self.answers.remove(&id);
             return next_seq - highest_seq;
         }
@@ -102,6 +108,7 @@ impl<F: DiskFile> RecordCounts<F> {
         if answer.is_none_or(|answer| answer.question != question) {
             self.due.insert(id, question);
         }
+        // Until there is a count, all numbers stay.
         next_seq.saturating_sub(answer.map_or(0, |answer| answer.first_seq))
     }
 
@@ -150,6 +157,7 @@ impl<F: DiskFile> RecordCounts<F> {
         self.last_id = id;
         let question = self.due.remove(&id)?;
         let name = catalog.get(id)?.name.clone();
+        // A read with limits of 0 returns no records, and only finds its start.
         let reading = Reading::of(name, Some(id), Start::Last(question.limit), 0, 0);
         Some(Box::new(CountJob {
             question,

@@ -84,13 +84,18 @@ pub(crate) struct Draft<'a> {
     tip: &'a mut Tip,
     /// The number of the tip's edits before this draft; `None` once the entry is made.
     savepoint: Option<usize>,
+    /// Who has asked, and when. The entry stores it with the results, for the answer to a retry.
     pub(crate) receipt: Receipt<'a>,
+    /// These three are from the [`Lead`].
     pub(crate) log_ms: u64,
     pub(crate) generation: u64,
     pub(crate) term: u64,
+    /// The numbers that answer the operations, such as the first sequence number of an append.
     pub(crate) results: Vec<u64>,
+    /// The encoded changes of the catalog.
     changes: Vec<u8>,
     batches: Vec<DraftedBatch<'a>>,
+    /// The length that `batches` will have in the entry.
     batch_bytes: usize,
     /// The original, if the request repeats a producer's batch.
     pub(crate) repeats: Option<RepeatedBatch>,
@@ -138,6 +143,7 @@ impl<'a> Draft<'a> {
             batch_bytes: 0,
             repeats: None,
         };
+        // The entry first raises the catalog to the version of the cluster.
         while let Some(change) = draft.catalog().upgrade(lead) {
             draft.change(DEFAULT_ID, change);
         }
@@ -155,7 +161,8 @@ impl<'a> Draft<'a> {
         find_cut: &FindCut<'_>,
     ) -> Result<(), NoEntry> {
         let first_new_id = self.catalog().next_id;
-        let tables = self.tables_configured_by(operations);
+        // The topics that keep the latest record of each key for ever, and whose limits change.
+        let keyed_topics = self.tables_configured_by(operations);
         for (at, operation) in operations.iter().enumerate() {
             let earlier = &operations[..at];
             let next = operations.get(at + 1);
@@ -164,10 +171,12 @@ impl<'a> Draft<'a> {
                 &OperationContext { earlier, next, first_new_id, find_cut },
             )?;
         }
+        // An offset that this request stores overrides one that is pending in an open transaction.
         if !self.catalog().transactions.pending.is_empty() {
             self.supersede_by(operations);
         }
-        // One request may turn compaction on, and remove the limit.
+        // A compacted stream takes no limit of records. That is checked last, because one request
+        // may turn compaction on, and remove the limit.
         let is_setting = |operation: &&Operation| {
             matches!(
                 operation.action,
@@ -177,7 +186,8 @@ impl<'a> Draft<'a> {
         for Operation { stream, .. } in operations.iter().filter(is_setting) {
             self.check_limits(stream).map_err(NoEntry::of(stream))?;
         }
-        tables.into_iter().try_for_each(|topic| self.check_keys_stay(topic))
+        // A limit would delete their keys.
+        keyed_topics.into_iter().try_for_each(|topic| self.check_keys_stay(topic))
     }
 
     /// Returns whether the entry would change nothing.
@@ -246,14 +256,15 @@ impl<'a> Draft<'a> {
         self.catalog().get(id).expect("the stream was looked up")
     }
 
-    /// Trims a stream or its base, unless it begins later already. Returns its first sequence
-    /// number.
+    /// Trims a stream, unless it begins later already. Returns its first sequence number.
+    ///
+    /// A compacted stream keeps its records before the *horizon* in an internal stream, its *base*.
     pub(crate) fn trim(&mut self, id: u64, cut: Cut) -> u64 {
         let own = self.stream(id).extent.cut;
         let base = self.stream(id).base();
         match base {
             Some(base) if cut.first_seq < base.horizon => return self.trim(base.id, cut),
-            // The end of the base has the sizes of the base.
+            // All of the base goes. `cut` has the sizes of the base, so the stream keeps its own.
             Some(base) if cut.first_seq == base.horizon => {
                 self.change(id, Change::Trim(own));
             }
@@ -265,6 +276,7 @@ impl<'a> Draft<'a> {
         cut.first_seq.max(own.first_seq)
     }
 
+    /// Adds a change of the stream with an id, and applies it to the tip. Returns the id.
     pub(crate) fn change(&mut self, id: u64, change: Change) -> u64 {
         change.encode(id, &mut self.changes);
         self.tip.undo.push(self.tip.catalog.change(id, change).expect("the change was checked"));

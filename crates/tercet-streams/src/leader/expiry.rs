@@ -8,7 +8,12 @@
 //!  Idle ── a stream is due ──► Searching ── the job has found cuts ──► Applying ──► Idle
 //! ```
 //! One round runs at a time, so each searches a catalog that has the cuts of the last one.
-//! A cut never passes an unfinished job. `backlog.rs` keeps such a stream from filling the disks.
+//!
+//! A *cut* is the place at which a stream begins. It never passes a record that a queue has not
+//! finished, an *unfinished job*. `backlog.rs` keeps such a stream from filling the disks. An
+//! [`ExpiryJob`] is no job of a queue, but the work for a background thread.
+//!
+//! A compacted stream has its older records in a *base*, and the later ones in its *tail*.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -39,6 +44,7 @@ pub(crate) struct Expiry<F> {
     /// When the next round begins, and at which id.
     check_at: Duration,
     next_id: u64,
+    /// Translates limits of records into sequence numbers, for streams in which those have holes.
     pub(crate) counts: RecordCounts<F>,
     /// The streams whose limits would delete unfinished jobs, by their ids, each with the queue
     /// that is furthest behind.
@@ -83,7 +89,7 @@ impl<F: DiskFile> Expiry<F> {
             self.counts.prune(catalog);
         }
 
-        // With a gap, the search could miss a batch, and cut too much.
+        // If the index lacks some entries, the search could miss a batch, and cut too much.
         let index = index.filter(|index| index.is_complete());
         let waiters = LazyCell::new(|| WaitingQueues::of(catalog));
         let mut streams = catalog.by_id(self.next_id);
@@ -95,7 +101,8 @@ impl<F: DiskFile> Expiry<F> {
             };
             let job = waiters.first_in(id).filter(|job| job.seq < excess.extent.next_seq);
             let Cut { first_seq, oldest_ms, .. } = excess.extent.cut;
-            // Without the age of the first record, only a search can say whether the stream is due.
+            // If the first record is an unfinished job, nothing can be cut. But if its age is
+            // unknown (0), only a search can say whether the stream is due at all.
             if let Some(job) = job
                 && job.seq == first_seq
                 && oldest_ms > 0
@@ -150,6 +157,7 @@ impl<F: DiskFile> Expiry<F> {
         // The base goes first. The next round sees whether a part of the tail must follow.
         let extent = view.catalog.extent(base.id);
         let mut limits = limits_of_base(&limits, &stream.extent);
+        // Compaction may have made the records larger, which must not count against the limit.
         if let Some(room @ 1..) = &mut limits.bytes {
             *room = room.saturating_add(allowance(view, base.id));
         }
@@ -250,6 +258,7 @@ struct ExpirySearch<F> {
 #[derive(Debug)]
 struct Probe<F> {
     bounds: LookupBounds,
+    /// The first batch that reaches them among the plain entries, which the index does not list.
     plain: Option<Span>,
     lookup: Lookup<F>,
 }
@@ -283,6 +292,7 @@ impl<F: DiskFile> ExpirySearch<F> {
         job: Option<Unfinished<'_>>,
     ) -> Option<Self> {
         let stream = view.catalog.get(id)?;
+        // With Kafka's setting, a limit of size never deletes the newest batch.
         let keeps_newest = view.catalog.setting(&stream.name, "retention.bytes").is_some()
             && extent.next_seq == stream.extent.next_seq;
         let of_newest =

@@ -10,6 +10,10 @@
 //!                  ──► compactor/       entries with the latest record of each key
 //!                  ──► plain_trims.rs   in the place of these three, while the log is plain
 //! ```
+//! The *tip* is the catalog as of the end of the log, and a *draft* is an entry that is being tried
+//! out on it. A log is *plain* while it has only values of `default`, and no catalog. A *pass*
+//! compacts one stream.
+//!
 //! All state here belongs to one term. The next leader knows only what the log says, and so does
 //! this node when it is elected again: its last entries may have been truncated in between.
 
@@ -80,6 +84,7 @@ pub struct Lead {
     pub generation: u64,
 }
 
+/// The state of a leader within one term.
 #[derive(Debug)]
 pub(crate) struct Leading<F> {
     pub(crate) term: u64,
@@ -87,10 +92,13 @@ pub(crate) struct Leading<F> {
     tip: Option<Box<Tip>>,
     pub(crate) cleaner: Cleaner,
     pub(crate) expiry: Expiry<F>,
+    /// Counts the live batches for the cleaner.
     pub(crate) census: Census<F>,
     compactor: Compactor<F>,
+    /// Slows the writers that outrun the background work.
     pub(crate) throttle: Throttle,
     backlogs: Backlogs,
+    /// When the next sweep is due.
     sweep_at: Duration,
     /// Since when it has swept without a break; `None` before its first sweep.
     serves_since: Option<Duration>,
@@ -179,6 +187,7 @@ impl<F: DiskFile> Streams<F> {
             None if self.catalog.index >= self.applied => Box::new(Tip::new(self.catalog.clone())),
             None => return Ok(false),
         };
+        // Plain entries need not be read: the tip only has to know how many records they have.
         if tip.catalog.is_plain() {
             let last_plain = self.catalog.since.map_or(last, |since| since - 1);
             tip.catalog.skip_plain(last_plain, self.first_seq..lead.next_seq);
@@ -269,6 +278,7 @@ impl<F: DiskFile> Streams<F> {
         }
         let find_cut = |tip: &Catalog, id, to| self.find_cut(wal, tip, id, to, lead.log_ms);
         let backlogs = &self.leader.as_ref().expect("it leads").backlogs;
+        // A request for a whole topic becomes steps on its partitions.
         if routing::is_needed(&tip.catalog, write) {
             backlogs.check(&tip.catalog, write)?;
             return routing::entry(tip, lead, origin, write, &find_cut).map(Proposal::Entry);
@@ -371,6 +381,7 @@ impl<F: DiskFile> Streams<F> {
         let Self { catalog, leader: Some(leader), member_wait: wait, .. } = self else {
             return Vec::new();
         };
+        // A plain log needs no trim if it has no limits, or if its catalog is about to begin.
         if catalog.is_plain() && (has_catalog || node.retention == Retention::default()) {
             return Vec::new();
         }
@@ -389,6 +400,7 @@ impl<F: DiskFile> Streams<F> {
             let last = plain_trims::plan(&view, &mut self.plain_check_at, wait);
             return Vec::from_iter(last.map(|last| Proposal::Trim { last, corrupt: None }));
         }
+        // A node whose catalog is ahead of its entries is incomplete, and so is its index.
         let index = (self.applied >= catalog.index).then_some(&self.index);
         leader.plan(&view, index, unread_bytes, wait)
     }
@@ -488,7 +500,7 @@ impl<F: DiskFile> Streams<F> {
     }
 }
 
-/// A trim does not cut the tip of a plain log, where it is a trim of the log itself.
+/// The [`FindCut`] of a plain log. There the log itself is trimmed, so the tip keeps its cut.
 fn cut_nothing(tip: &Catalog, id: u64, _: TrimTo) -> Result<Cut, Unknown> {
     Ok(tip.extent(id).cut)
 }

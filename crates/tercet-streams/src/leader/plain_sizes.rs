@@ -1,4 +1,5 @@
-//! Corrects the size of the plain records while a leader copies them.
+//! Corrects the size of the plain records while a leader copies them. Those are the values that
+//! `default` got before the log had a catalog.
 //!
 //! The catalog counts each with the average size. Take 999 records of 10 bytes and one of 1 MB:
 //! each counts for 1 kB. If a trim leaves only the large one, 99.9 % of its bytes look dead, and a
@@ -13,7 +14,9 @@ use crate::format::{OVERHEAD_BYTES, Span};
 pub(crate) struct SizeExcess {
     first_seq: u64,
     next_seq: u64,
+    /// Their measured size, in bytes.
     size: u64,
+    /// Their size according to the catalog.
     counted: u64,
 }
 
@@ -22,7 +25,7 @@ impl SizeExcess {
         Self { first_seq: seq, next_seq: seq, size: 0, counted: 0 }
     }
 
-    /// Returns the share of the records from `seq` on.
+    /// Returns the excess of the records from `seq` on, as if all had an equal share of it.
     pub(crate) fn bytes_from(self, seq: u64) -> u64 {
         let left = self.next_seq.saturating_sub(seq.max(self.first_seq));
         let each =
@@ -34,8 +37,9 @@ impl SizeExcess {
 /// The measurements of a leader.
 #[derive(Debug)]
 pub(crate) struct PlainSizes {
-    /// The run of batches that is being copied.
+    /// The consecutive batches that are being copied.
     current: SizeExcess,
+    /// The consecutive batches whose live records have the largest excess so far.
     largest: SizeExcess,
 }
 
@@ -45,6 +49,7 @@ impl PlainSizes {
 
     /// Records the copy of a batch that has this many bytes.
     pub(crate) fn note(&mut self, catalog: &Catalog, span: &Span, bytes: usize) {
+        // Only plain records come before a copy of plain records, so its sizes give it away.
         let is_plain = span.bytes_before == span.first_seq.saturating_mul(catalog.plain_bytes);
         if span.stream != DEFAULT_ID || !is_plain {
             return;

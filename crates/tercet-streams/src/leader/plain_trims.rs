@@ -7,10 +7,10 @@
 //!  entry     7     8      9     10
 //!  records   1–4   5–6    7–9   10       "keep from record 8" is "trim up to entry 8"
 //! ```
-//! Such a trim stores a head, which can take megabytes. So retention does not act as soon as a
-//! limit is exceeded, as it does in `expiry.rs`, but when enough is gained. Mostly that is whole
-//! segments, because only those free space. A quiet log fills no segment, and is trimmed when it is
-//! well beyond a limit.
+//! Such a trim stores a *head*, an entry with the remembered requests, which can take megabytes. So
+//! retention does not act as soon as a limit is exceeded, as it does in `expiry.rs`, but when it
+//! gains a sixteenth of the log (`PART`). It counts in whole segments, because only those free
+//! space. A *quiet* log fills no segment, and is trimmed when it is well beyond a limit.
 
 use std::time::Duration;
 
@@ -79,6 +79,7 @@ fn by_segments(view: &LeaderView<'_>, limits: &Retention, wait: &mut MemberWait)
     let by_age = limits.age.map(|age| view.count_older(millis(age)));
     let by_size = limits.bytes.map(|bytes_max| count_too_many(view, bytes_max));
     let excess = by_age.max(by_records).max(by_size)?;
+    // Fewer segments go if the head cannot hold their requests, or a member still needs them.
     let count = wait.limit(view, view.count_with_head(excess));
     let is_enough = count as u64 * PART > ends.len() as u64;
     if !is_enough {
@@ -92,12 +93,14 @@ fn by_segments(view: &LeaderView<'_>, limits: &Retention, wait: &mut MemberWait)
 fn count_too_many(view: &LeaderView<'_>, bytes_max: u64) -> usize {
     let bytes = view.sizes.files;
     let ends = &view.segments;
-    let next = bytes / (ends.len() as u64 + 1);
-    if bytes + next <= bytes_max {
+    let segment_bytes = bytes / (ends.len() as u64 + 1);
+    if bytes + segment_bytes <= bytes_max {
         return 0;
     }
-    let kept = (bytes_max - bytes_max / PART).saturating_sub(next);
+    // The trim goes a sixteenth below the limit, so that the next one is not due at once.
+    let kept = (bytes_max - bytes_max / PART).saturating_sub(segment_bytes);
     let needed = ends.partition_point(|end| end.bytes_after > kept) + 1;
+    // It must also free several times what its head takes.
     let count = needed.max(view.count_with(view.node.request_bytes as u64 * HEAD_TIMES));
     // If that leaves too few records, the log has to exceed its limit for a while.
     let is_too_early =
@@ -127,6 +130,6 @@ fn of_quiet_log(view: &LeaderView<'_>, limits: &Retention) -> Option<u64> {
         return None;
     }
     let last = last_entry_before(view.catalog, view.log, before).ok()?;
-    // A node that is being filled would have to begin again.
+    // A member that still lacks these entries would have to begin its download again.
     (view.node.slowest >= last).then_some(before)
 }

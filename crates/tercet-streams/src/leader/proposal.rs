@@ -63,7 +63,8 @@ impl<'a> StreamWrite<'a> {
         matches!(self, Self::Operations { is_remembered: true, .. })
     }
 
-    /// Returns whether a plain log can take the request, and stay plain.
+    /// Returns whether a plain log, which has only values of `default`, can take the request and
+    /// stay plain.
     pub fn is_plain(&self) -> bool {
         self.is_remembered() && plain::as_append(self.operations()).is_some()
             || self.plain_trim().is_some()
@@ -114,8 +115,8 @@ impl<'a> StreamWrite<'a> {
             })
     }
 
-    /// Returns the first record to keep, if a trim of the log can stand for the request. That has
-    /// no receipt.
+    /// Returns the first record to keep, if a trim of the log can stand for the request. Such a
+    /// trim does not store the request's name, so it cannot stand for one that must be remembered.
     pub fn plain_trim(&self) -> Option<u64> {
         let TrimTo::Before(seq) = plain::as_trim(self.operations())? else { return None };
         (!self.is_remembered()).then_some(seq)
@@ -148,7 +149,8 @@ pub struct NewEntry {
     pub(super) body: Vec<u8>,
     /// The request whose values follow `body`. So they are copied only once, into the entry.
     pub(super) values: Option<Arc<[Operation]>>,
-    /// The state to which the tip goes back if the entry is not appended.
+    /// The entry has changed the leader's catalog already. If it is not appended, all edits after
+    /// so many are taken back.
     pub(super) savepoint: Option<usize>,
 }
 

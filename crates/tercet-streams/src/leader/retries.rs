@@ -1,10 +1,12 @@
 //! Checks that the answer of a first attempt is true of its retry.
 //!
-//! A request's stream may have been deleted since, with the records that the answer names.
+//! [`Streams::check_remembered`] is for a request that is known by its name. Its stream may have
+//! been deleted since, with the records that the answer names.
 //!
-//! After a failed send, kafkajs gives the same sequence to its next batch, although the first may
-//! have been written. To acknowledge that batch would lose it. If the catalog has no checksum of
-//! the first attempt, the leader reads it.
+//! [`Streams::check_retry`] is for a Kafka batch that is known by its producer's sequence. After a
+//! failed send, the client kafkajs gives the same sequence to its next batch, although the first
+//! may have been written. To acknowledge that batch would lose it. So if the catalog has no
+//! checksum of the first attempt, the leader reads that attempt, and compares the records.
 
 use tercet_wal::{Disk, DiskFile, Wal};
 
@@ -86,6 +88,7 @@ impl<F: DiskFile> Streams<F> {
         };
         let applied = self.catalog.get(stream_id);
         if applied.is_some_and(|applied| first_seq < applied.extent.next_seq) {
+            // The smallest limits give one batch.
             let reading = Reading::of(stream.clone(), Some(stream_id), Start::Seq(first_seq), 1, 1)
                 .with_isolation(Isolation::Uncommitted)
                 .leaving(Undecoded::All);
@@ -95,7 +98,8 @@ impl<F: DiskFile> Streams<F> {
         let entries = wal.in_memory(self.catalog.index + 1, wal.last_index(), u64::MAX);
         let mut batches = entries.iter().filter_map(EntryBody::of).flat_map(EntryBody::new_batches);
         let batch = batches.find(is_original).ok_or(NoEntry::NotReady)?;
-        Ok(Some(StoredBatch::new(&batch, batch.bytes.to_vec().into(), false)))
+        let is_aborted = false;
+        Ok(Some(StoredBatch::new(&batch, batch.bytes.to_vec().into(), is_aborted)))
     }
 }
 
@@ -104,7 +108,8 @@ impl<F: DiskFile> Streams<F> {
 fn differs(original: &StoredBatch, retry: &RecordBatch) -> bool {
     let batch = original.batch();
     if let Some(stored) = batch.embedded() {
-        // So a usual retry needs no decompression, and a small batch never causes a large one.
+        // Two shortcuts. Equal bytes spare a usual retry the decompression. Lengths that differ by
+        // more than timestamps explain keep a small batch from causing a large decompression.
         if stored.bytes[HEAD_BYTES..] == retry.as_bytes()[HEAD_BYTES..] {
             return false;
         } else if stored.plain_bytes.abs_diff(retry.plain_bytes) > TIME_BYTES_MAX * retry.count() {

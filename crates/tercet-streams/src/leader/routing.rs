@@ -7,9 +7,12 @@
 //! | a trim of all records, a trim by age, the deletion of an offset | all partitions |
 //! | anything with a sequence number or a count | nowhere: it is refused |
 //!
-//! Only the leader can do this, because a follower may not know of new partitions yet. The receipt
-//! has the digest of the request as it was sent, so a retry gets the first answer even if the topic
-//! has grown since.
+//! A *tombstone* is a record that deletes its key. The key may be in several partitions if the
+//! topic has grown, so the node that got the request has searched for it (`Reach::Searched`).
+//!
+//! Only the leader can route, because a follower may not know of new partitions yet. The entry's
+//! *receipt* has the results, and the digest of the request as it was sent. So a retry gets the
+//! first answer even if the topic has grown since.
 
 use std::collections::BTreeMap;
 
@@ -59,6 +62,7 @@ pub(crate) fn entry(
     let mut draft = Draft::new(tip, receipt, lead);
     draft.add_all(&steps, find_cut)?;
 
+    // The receipt gets one result for each operation, and then the partition that each went to.
     let numbers = answering.iter().map(|at| draft.results[*at]);
     let partitions = answering.iter().map(|at| u64::from(steps[*at].stream.split().1));
     draft.results = numbers.chain(partitions).collect();

@@ -1,4 +1,8 @@
 //! The figures of cleaning and compaction for the status and the metrics of a node.
+//!
+//! *Cleaning* frees the log of *dead* bytes, those of deleted records: it copies the *live* records
+//! of old segments, and trims these. A *pass* compacts one stream, and writes its *survivors* to an
+//! internal stream, the *base*. Nothing here decides anything.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -78,14 +82,17 @@ impl<F: DiskFile> Streams<F> {
         let slack_bytes = sizes.reserve();
         let reserve_bytes = self.reserve_bytes(wal, request_bytes);
         let index_bytes = self.index.bytes();
+        // By how much a disk's free space is below both reserves.
         let lack =
             |free: FreeSpace| reserve_bytes.saturating_add(free.reserve).saturating_sub(free.disk);
         let lacking = lack(wal.free_space()).max(match self.account.followers {
             Followers::Fullest { free, .. } => lack(free),
             Followers::Unlimited | Followers::Full => 0,
         });
-        // The rows of copied batches stay in the index for up to a round.
+        // More than that must be deleted. Cleaning leaves the slack, and the index lists copied
+        // batches twice until their old entries are trimmed.
         let remedy_bytes = lacking.saturating_add(slack_bytes + index_bytes);
+        // The most batches that so many bytes can be. Each counts for more in its stream's size.
         let batches = self.index.row_count().min(remedy_bytes / BATCH_BYTES_MIN);
         CleaningStatus {
             live_bytes: self.catalog.live_bytes(),

@@ -1,7 +1,8 @@
 //! The sweep: once a second, a leader frees the room of groups and producers that are idle, and
 //! ends the transactions and leases whose time is over.
 //!
-//! It looks at the tip, so that it never removes what an uncommitted request has used.
+//! Each table of the catalog adds what is due in it to one draft of an entry. The draft sees the
+//! catalog as of the end of the log, so it never removes what an uncommitted request has used.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -9,6 +9,14 @@
 //!  debt   0 ── answered at once ── burst ── answered later ── half of the room ── refused
 //! ```
 //! As with Kafka's quotas, a client only sees a slower broker, and its requests keep their order.
+//!
+//! Three kinds of work repay, each with a part of the bytes that it reads:
+//!
+//! | work | who runs into debt |
+//! | --- | --- |
+//! | a *pass*, which compacts a stream's *base* and its newer *tail* | a topic whose tail is due |
+//! | the cleaner, which frees the log | all named streams, while space is *tight* (nearly gone) |
+//! | the catalog, which reads the applied entries | all named streams, while it lags far behind |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,14 +42,17 @@ const BURST_MIN: u64 = 1 << 20;
 /// The reason why the answer to a request waits.
 #[derive(Clone, Copy, Debug)]
 pub struct Hold {
+    /// The id of the topic's partition 0.
     topic: u64,
-    /// How much of the topic's debt must be repaid.
+    /// The answer may go when the topic's `Debt::repaid` has reached this.
     repaid: u64,
 }
 
 #[derive(Default, Debug)]
 struct Debt {
+    /// The bytes that are still owed.
     left: u64,
+    /// The bytes that were repaid since the debt began.
     repaid: u64,
     /// Whether the topic has got records while it was due for a pass.
     awaits_pass: bool,
@@ -84,6 +95,7 @@ impl Throttle {
         self.debts.retain(|_, debt| arrears.concerns_all() || debt.awaits_pass && has_passes);
     }
 
+    /// Returns the debt up to which answers do not wait.
     fn burst(&self) -> u64 {
         BURST_MIN.max(self.sizes.segment / 2)
     }
@@ -200,6 +212,7 @@ impl<F: DiskFile> Streams<F> {
         let is_excessive = |debt: &Debt| {
             debt.left > debt_max && (debt.awaits_pass || arrears.cleaning && sizes.is_nearly_full())
         };
+        // A transaction or a lag keeps passes from the stream, while it takes the space for them.
         let is_overgrown = |name: &Name| {
             if !compactor::is_held_back(catalog, name) {
                 return false;

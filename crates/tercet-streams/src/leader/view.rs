@@ -8,6 +8,8 @@
 //!  segments   │ 1–90 │ 91–170 │ 171–260 │ 261– (being written)
 //!  count 2    ├───────────────┤  a trim up to entry 170 deletes these two files
 //! ```
+//! Each trim appends a *head*, an entry with the catalog and the requests that are remembered for
+//! their retries. So a trim has a cost, and must free enough to be worth it.
 
 use std::time::Duration;
 
@@ -126,10 +128,11 @@ impl MemberWait {
     /// for nobody.
     pub(super) fn limit(&mut self, view: &LeaderView<'_>, count: usize) -> usize {
         let NodeView { now, slowest: stored, is_full, .. } = view.node;
+        // The segments that the slowest member has stored already.
         let unneeded = view.count_up_to(stored);
         if unneeded >= count {
-            // Between two trims nothing is to go. A member that still stands must not get a new
-            // timeout for each.
+            // The wait ends, unless no trim is due (`count` is 0) and the member has not moved.
+            // Otherwise a stalled member would get a new timeout for each trim.
             if count > 0 || self.0.is_some_and(|wait| wait.stored != stored) {
                 self.0 = None;
             }

@@ -1,5 +1,9 @@
 //! What a node can say about its streams without changing them: their ends, their ages, and what it
 //! lacks.
+//!
+//! A node that begins from a trim gets the catalog from that trim's entry, its *head*, before it
+//! has all entries that this catalog has seen. Until then it is *incomplete*, and answers only for
+//! `default`. A log is *plain* while it has only values of `default`.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -60,6 +64,7 @@ impl<F: DiskFile> Streams<F> {
     /// Returns the first number of the oldest open transaction in the stream with an id, if it has
     /// one.
     pub fn held_back_at(&self, id: u64) -> Option<u64> {
+        // `aborted_seq` is 0 in a stream that has never had a transaction.
         let stream = self.catalog.get(id).filter(|stream| stream.aborted_seq > 0)?;
         Some(self.catalog.stable_seq(id, stream)).filter(|seq| *seq < stream.extent.next_seq)
     }
@@ -131,7 +136,7 @@ impl<F: DiskFile> Streams<F> {
         of_groups: Option<Duration>,
     ) -> Option<Duration> {
         let of_groups = of_groups.filter(|_| self.catalog.has_expiring_offsets());
-        // Such records are old enough already.
+        // Records that wait for a queue's jobs are old enough already.
         let awaits_jobs =
             |id| self.leader.as_ref().is_some_and(|leader| leader.expiry.waiting.contains_key(&id));
         let named = self.catalog.by_id(DEFAULT_ID + 1).flat_map(|(id, stream)| {
@@ -147,8 +152,7 @@ impl<F: DiskFile> Streams<F> {
         named.chain(of_default).chain(of_groups).chain(of_transactions).min()
     }
 
-    /// Returns about how many applied bytes the index has still to read, and how many the catalog
-    /// has.
+    /// Returns about how many applied bytes are still to be read: for the index, and the catalog.
     pub fn unread_bytes<D: Disk>(&self, wal: &Wal<D>) -> (u64, u64) {
         let between = |after: u64, last: u64| {
             if after >= last {

@@ -9,12 +9,17 @@
 //!           A    B    ✗B    A    ✗A    C       ✗B says "2 is aborted; all before 1 have ended"
 //!                                              ✗A says "1 is aborted; all before 6 have ended"
 //! ```
-//! It needs them until one proves that all transactions have ended that began up to its position.
-//! After a stream's last marker it needs none.
+//! A and B are batches of two transactions, and ✗ is a marker. A read at 1 *searches*: it takes the
+//! markers in order. After ✗B it does not know yet how A ends. ✗A *proves* that no later marker
+//! concerns a record before 6, so the read skips 1 to 5. After a stream's last marker, all is
+//! proven.
 //!
-//! If there are too many, it drops the furthest, and searches for them again when it gets there.
-//! That search needs no proof: it looks only as far ahead as the longest of the dropped
-//! transactions reaches.
+//! The invariant: each aborted batch from the read's position up to [`Aborts::known_seq`] has its
+//! transaction in `markers`. The read takes no batch beyond that number.
+//!
+//! If too many aborts lie ahead, the read drops the furthest, and searches for them again when it
+//! gets there. That second search needs no proof: it looks only as far ahead as the longest of the
+//! dropped transactions reaches.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -24,10 +29,13 @@ use crate::format::{EncodedBatch, Marker};
 
 /// A search for markers covers at least so many numbers, and then as many as the read has seen.
 const SEARCH_MIN: u64 = 256;
+/// About the memory of one pair in `Aborts::markers`.
+const MARKER_BYTES: usize = 32;
 /// The most aborts that are kept ahead of the read. One long transaction can have millions within
 /// it.
 const AHEAD_MAX: usize = 4096;
 
+/// What one read knows of aborts. All numbers are sequence numbers of its stream.
 #[derive(Debug)]
 pub(super) struct Aborts {
     /// The number of each marker, by the first number of its transaction.
@@ -64,9 +72,12 @@ impl Aborts {
         }
     }
 
-    /// Prepares for the record `seq`. The stream has no aborted records before `clean_seq`, its
-    /// markers end before `aborted_seq`, and its stable end is `stable_seq`.
+    /// Decides whether the read must search for markers before it takes the record `seq`.
+    ///
+    /// The stream has no aborted records before `clean_seq`, and its markers end before
+    /// `aborted_seq`. No transaction before `stable_seq` is still open.
     pub(super) fn follow(&mut self, seq: u64, clean_seq: u64, aborted_seq: u64, stable_seq: u64) {
+        // The read has reached the aborts that were dropped, so a new search begins.
         if seq >= self.dropped_seq {
             self.seen = 0..0;
             self.dropped_seq = u64::MAX;
@@ -76,10 +87,12 @@ impl Aborts {
             self.seen.start = from;
         }
         self.seen.end = self.seen.end.max(from);
-        let proven_seq = if self.seen.end >= aborted_seq { stable_seq } else { clean_seq };
+        let has_seen_last_marker = self.seen.end >= aborted_seq;
+        let proven_seq = if has_seen_last_marker { stable_seq } else { clean_seq };
         self.proven_seq = self.proven_seq.max(proven_seq);
         self.is_searching = seq >= self.known_seq() && seq < stable_seq;
         if self.is_searching {
+            // The transactions that have ended before `seq` hide nothing more.
             self.markers.retain(|_, marker_seq| *marker_seq > seq);
             self.open_count = self.markers.range(..=seq).count();
         }
@@ -87,13 +100,16 @@ impl Aborts {
 
     /// Returns about how many bytes it takes.
     pub(super) fn memory(&self) -> usize {
-        32 * self.markers.len()
+        MARKER_BYTES * self.markers.len()
     }
 
     /// Returns the number before which the read may take batches.
     pub(super) fn known_seq(&self) -> u64 {
         let known_seq = self.proven_seq.min(self.dropped_seq);
-        if self.seen.end < self.furthest_seq {
+        let is_repeated_search = self.seen.end < self.furthest_seq;
+        if is_repeated_search {
+            // The proof is that of an earlier search. But a dropped transaction that began at least
+            // `dropped_length` before `seen.end` has its marker among those that are seen again.
             return known_seq.min(self.seen.end.saturating_sub(self.dropped_length));
         }
         known_seq
@@ -107,6 +123,7 @@ impl Aborts {
     /// Takes a batch of the read's stream if it is the next marker. The read is at the record
     /// `seq`.
     pub(super) fn take(&mut self, batch: &EncodedBatch<'_>, seq: u64) {
+        // A marker names the number after the one before it, so none can be missed.
         let is_next = |marker: &Marker| {
             (marker.after_previous..=batch.span.first_seq).contains(&self.seen.end)
         };
@@ -115,7 +132,8 @@ impl Aborts {
     }
 
     /// Notes the abort of the transaction that began at `first_seq`. Its marker has these numbers,
-    /// and says that all transactions before `stable_seq` have ended.
+    /// and says that all transactions before `stable_seq` have ended. If too many aborts are ahead
+    /// of the read, which is at `seq`, the one that begins last is dropped.
     fn add(&mut self, first_seq: u64, marker: Range<u64>, stable_seq: u64, seq: u64) {
         let is_new = self.markers.insert(first_seq, marker.start).is_none();
         self.open_count += usize::from(is_new && first_seq <= seq);
@@ -131,7 +149,7 @@ impl Aborts {
         }
     }
 
-    /// Returns whether a batch before [`Self::known_seq`] has no records for the read.
+    /// Returns whether a batch before [`Self::known_seq`] is aborted, or is a marker.
     pub(super) fn hides(&self, batch: &EncodedBatch<'_>) -> bool {
         batch.transaction().is_some_and(|part| {
             self.markers.contains_key(&part.first_seq) || batch.marker().is_some()

@@ -31,11 +31,14 @@ struct BookmarkKey {
 
 #[derive(Debug)]
 struct Bookmark {
+    /// Its key in `Bookmarks::by_age`. A later bookmark has a greater one.
     number: u64,
-    /// The rest holds only while the stream has this base.
+    /// The stream's compacted part. The other fields are outdated when a compaction replaces it.
     base: Option<Base>,
+    /// The places of the next batches.
     rows: VecDeque<IndexRow>,
     aborts: Aborts,
+    /// The rest of the batch in which the page has ended.
     remainder: Option<Box<Remainder>>,
 }
 
@@ -53,7 +56,9 @@ pub(crate) struct Bookmarks {
     all: BTreeMap<BookmarkKey, Bookmark>,
     /// The key and the time of each, by its number.
     by_age: BTreeMap<u64, (BookmarkKey, Duration)>,
+    /// The memory of all bookmarks.
     bytes: usize,
+    /// The time of the last tick, which new bookmarks get.
     now: Duration,
 }
 
@@ -69,6 +74,7 @@ fn key_of(reading: &Reading, seq: u64) -> Option<BookmarkKey> {
 impl Bookmarks {
     /// Keeps what a read that has ended knows of the following records.
     pub(super) fn leave(&mut self, reading: &mut Reading) {
+        // A read that is at the end of its stream, or has not found its start, leaves nothing.
         let seq = reading.next_seq.filter(|seq| *seq < reading.end_seq && reading.goal.is_none());
         let Some(key) = seq.and_then(|seq| key_of(reading, seq)) else { return };
         if reading.rows.is_empty() {

@@ -9,6 +9,9 @@
 //!  seq    1  2  3  4  5  6  7  8  9       the last 3, and x is aborted
 //!         a  b  c  d  x  x  x  e  x       7..10 has 1, and 1..7 has 4: skip 2 from 1 on
 //! ```
+//! The *goal* of a read is its search for its start. A compacted stream keeps its records before
+//! the *horizon* in a *base*, and the later ones in its *tail*. A base knows how many records it
+//! has, so the read counts only in the tail.
 
 use std::ops::Range;
 
@@ -19,7 +22,7 @@ use crate::Isolation;
 use crate::catalog::Base;
 use crate::format::EncodedBatch;
 
-/// The numbers in which a read counts records.
+/// A window: the numbers in which a read counts records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct CountedRange {
     first_seq: u64,
@@ -32,12 +35,13 @@ pub(super) struct CountedRange {
 
 impl Reading {
     /// Begins to search for the last `count` records before `end`, in a window of `size` numbers.
-    /// Returns the first number to read.
+    /// The stream holds the numbers `held`. Returns the first number to read.
     pub(super) fn begin_last(&mut self, count: u64, end: u64, size: u64, held: &Range<u64>) -> u64 {
         let tail_seq = self.base.map_or(held.start, |base| base.horizon);
         let first_seq = end.saturating_sub(size).max(tail_seq);
         self.goal = None;
         self.aborts = Aborts::new();
+        // Aborts leave holes only before `aborted_seq`, and an import only before `gap_seq`.
         let has_holes = self.isolation == Isolation::Committed && first_seq < self.aborted_seq
             || first_seq < self.gap_seq;
         if has_holes && first_seq < end {
@@ -45,6 +49,8 @@ impl Reading {
             self.goal = Some(Goal::Count(window));
             return first_seq;
         }
+        // Each number that is left of the tail is a record. If those are too few, the base has the
+        // others: the read bisects it for the record with the right number of records before it.
         match (self.base, count.checked_sub(end.saturating_sub(tail_seq))) {
             (Some(Base { horizon, records, .. }), Some(of_base @ 1..)) => {
                 self.goal = Some(Goal::Rank(records.saturating_sub(of_base)));

@@ -9,8 +9,11 @@
 //!  find                    ─►  OnDisk: read entry 812     ─►  read: three records
 //!  find                    ─►  All: the page
 //! ```
-//! Recent entries and rows are in memory, so a reader at the end of its stream needs one call. Each
-//! call looks at the catalog again, so it notices a trim, a compaction or a deletion in between.
+//! A *row* of the index says which entry holds a batch. Recent entries and rows are in memory, so a
+//! reader at the end of its stream needs one call. Each call looks at the catalog again, so it
+//! notices a trim, a compaction or a deletion in between.
+//!
+//! A [`Reading`] has the state of one read, and `Streams::next_source` chooses its next step.
 //!
 //! A [`ReadPlan`] does this for many reads at once.
 
@@ -44,6 +47,9 @@ const READ_BYTES: u64 = 1 << 20;
 /// The owner of the streams takes up to so many bytes from the page cache itself. Waking a thread
 /// would take longer.
 const CACHED_BYTES_MAX: u64 = 16 << 10;
+
+/// The size that is assumed for a record until its entry is found.
+const GUESSED_RECORD_BYTES: u64 = 1024;
 
 /// The reason why records cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -127,18 +133,21 @@ pub struct PendingRecords<F> {
 #[derive(Debug)]
 struct HeldRecords {
     seqs: Range<u64>,
-    /// Whether its page may go on. See [`Reading::follow_base`].
+    /// Whether its page may go on. It must end if compaction has removed tombstones meanwhile.
     may_go_on: bool,
 }
 
 /// The place from which a read goes on.
 #[derive(Debug)]
 enum ReadPlace<F> {
+    /// Consecutive entries of the log.
     Range(EntryRange<F>),
-    /// A search among these applied entries for old records of `default` that have no rows.
+    /// A search among these applied entries for records of `default` that have no rows, and are in
+    /// a full (*sealed*) segment.
     Sealed(Arc<SegmentFiles<F>>, RangeInclusive<u64>),
     /// The entries that the rows of the read name.
     Rows(Arc<SegmentFiles<F>>),
+    /// A search for the row of the next record, and the following ones.
     Index(Lookup<F>),
     /// A search for the rows after those of the read.
     MoreRows(Lookup<F>),
@@ -157,7 +166,7 @@ impl<F: DiskFile> PendingRecords<F> {
             ReadPlace::Sealed(..) => self
                 .reading
                 .bytes_left()
-                .min(self.reading.wanted().count.saturating_mul(1024))
+                .min(self.reading.wanted().count.saturating_mul(GUESSED_RECORD_BYTES))
                 .min(READ_BYTES),
             ReadPlace::Rows(_) => self.reading.places().map(|(_, bytes)| bytes).sum(),
         }
@@ -204,6 +213,7 @@ impl<F: DiskFile> PendingRecords<F> {
 }
 
 impl<F: DiskFile> ReadPlace<F> {
+    /// Carries out the step. Its result or its error is left in the read.
     fn read(self, reading: &mut Reading) {
         match self {
             Self::Range(range) => {
@@ -291,6 +301,7 @@ impl<F: DiskFile> Streams<F> {
     /// Moves a read as far as it gets without entries, and returns its next record.
     fn find_next_seq(&self, reading: &mut Reading, held: &Range<u64>) -> u64 {
         if reading.next_seq.is_none() {
+            // The previous page may have left its rows here, as a *bookmark*.
             self.bookmarks.borrow_mut().resume(reading);
             reading.has_append_time =
                 reading.undecoded.is_for_kafka() && self.catalog.has_append_time(reading.stream());
@@ -352,18 +363,24 @@ impl<F: DiskFile> Streams<F> {
         Ok(HeldRecords { seqs: self.catalog.seqs_of(stream).start..end_seq, may_go_on })
     }
 
-    /// Returns where the batch is that a read needs next, or `None` if the read has taken it.
+    /// Returns where the batch is that a read needs next, or `None` if it was in memory and the
+    /// read has taken it.
+    ///
+    /// It tries what the read holds already, then the index, and last the headers of the entries.
     fn next_source<D: Disk<File = F>>(
         &self,
         wal: &Wal<D>,
         reading: &mut Reading,
     ) -> Result<Option<ReadPlace<F>>, ReadError> {
+        // The rest of a batch, or batches that wait for decompression. But the markers that say
+        // which transactions were aborted come before any record.
         if reading.remainder.is_some() && !reading.wants_markers() {
             return reading.take_remainder().map(|()| None);
         }
         if !reading.queue.is_empty() {
             return Ok(Some(ReadPlace::Queue));
         }
+
         let NeededRecords { seq, count } = reading.wanted();
         let stream = reading.id_at(seq);
         let rows_max = reading.rows_max;
@@ -371,36 +388,42 @@ impl<F: DiskFile> Streams<F> {
             let bounds = LookupBounds { stream, seq, ..LookupBounds::default() };
             self.index.lookup_many(bounds, count, rows_max)
         };
+        // The record for which the last step has searched the index.
         let looked_up = reading.looked_up.take();
+        // The entry that the last step did not find where it was expected.
         let misplaced = reading.misplaced.take();
+        // A log without a catalog has no index.
         if self.has_catalog() {
             match next_row_entry(reading, stream, seq) {
                 Some(index) if index >= wal.first_index() => {
-                    // Only a read by the descriptors shows whether the entry is corrupt.
+                    // The row has failed. The log's own search shows whether the entry is corrupt.
                     if misplaced == Some(index) {
                         return entries_for(wal, reading, index, index);
                     }
                     if wal.cached(index).is_some() {
                         return take_cached_rows(wal, reading).map(|()| None);
                     }
+                    // The disk is read only when the rows reach as far as the page will.
                     let Some(next) = reading.lacks_rows_from() else {
                         return Ok(Some(ReadPlace::Rows(wal.files())));
                     };
                     reading.has_extended_rows = true;
                     return Ok(Some(ReadPlace::MoreRows(lookup(next))));
                 }
-                // The entry may have been trimmed since the lookup, and then the batch has a copy.
-                found if found.is_some() || looked_up != Some(seq) => {
-                    return Ok(Some(ReadPlace::Index(lookup(seq))));
-                }
-                Some(_) | None => {}
+                // The entry was trimmed since the lookup, so the batch has a copy with a new row.
+                Some(_) => return Ok(Some(ReadPlace::Index(lookup(seq)))),
+                None if looked_up != Some(seq) => return Ok(Some(ReadPlace::Index(lookup(seq)))),
+                // The index was searched, and has no row for this record.
+                None => {}
             }
         }
+
         // The headers of the entries count the records of `default`, so its originals need no
-        // index.
+        // index. For any other record, this node has to rebuild a part of the index first.
         if !reading.stream().is_default() || seq < self.first_seq {
             return Err(ReadError::Repairing);
         }
+        // The search in a sealed segment may need the disk, so it is a step for another thread.
         if misplaced.is_none() && wal.is_record_sealed(seq) {
             reading.looked_up = looked_up;
             return Ok(Some(ReadPlace::Sealed(wal.files(), wal.first_index()..=self.applied)));

@@ -1,4 +1,8 @@
-//! The arguments and the result of a read.
+//! The arguments and the result of a read: where it begins ([`Start`]), which batches it need not
+//! decode ([`Undecoded`]), and the [`RecordPage`] that it returns.
+//!
+//! In the order of the stream, a page has first what is `encoded` for a protocol already, and then
+//! `records` and `batches`, which interleave by their sequence numbers.
 
 use std::ops::Range;
 
@@ -107,7 +111,8 @@ pub struct RecordPage {
     /// See [`CompactionInfo::purged_seq`](crate::CompactionInfo::purged_seq). If it has risen
     /// beyond a reader's position since its last page, that reader may have missed a tombstone.
     pub purged_seq: u64,
-    /// When the first of `records` was appended. Compaction may make it an eighth younger.
+    /// When the first of `records` was appended. Compaction merges batches, so the record may seem
+    /// younger by an eighth of its age, or of its stream's limit of age.
     pub first_appended: Option<AppendTime>,
     /// Whether `records` are for a consumer of Kafka, and their topic has `LogAppendTime`.
     pub has_append_time: bool,

@@ -9,6 +9,9 @@
 //!  advance ──► step for each read that needs its own ──► advance ──► steps of one scan ──► advance
 //!              (index, range of entries, decompression)              (`scan.rs`)
 //! ```
+//! A *row* of the index says which entry holds a batch. Once all reads have their rows, the *scan*
+//! reads those entries in the order of the log, so that neighbours share a system call.
+//!
 //! Between two calls, each read is either open or has its result. The single steps and the scan
 //! are never both pending, because a step may find rows that the scan should include.
 
@@ -75,14 +78,17 @@ pub struct ReadPlan<F> {
     pages: Vec<Option<Result<RecordPage, ReadError>>>,
     /// The size of the complete pages.
     complete: PlanSize,
+    /// The limit of all pages together.
     bytes_max: usize,
     /// The steps that single reads need, by their places in `readings`. The next one is last.
     steps: Vec<(usize, ReadPlace<F>)>,
     /// The files of the log, while a scan is pending.
     files: Option<Arc<SegmentFiles<F>>>,
+    /// The scan, from its first step until the next [`Self::advance`].
     scan: Option<LogScan<F>>,
     /// About the memory that the pages have after these steps.
     expected: usize,
+    /// Whether the plan ends as soon as it has any records.
     is_hurried: bool,
 }
 
@@ -156,6 +162,7 @@ impl<F: DiskFile> ReadPlan<F> {
         self.is_hurried |= has_scanned && size.bytes >= self.bytes_max / 2;
 
         let memory_max = size.memory + ADVANCE_BYTES;
+        // About the size of the entries that the next steps will read.
         let mut entry_bytes = 0;
         let mut has_postponed = false;
         let readings = std::mem::take(&mut self.readings);
@@ -244,8 +251,8 @@ impl<F: DiskFile> ReadPlan<F> {
     fn step_scan(&mut self, room: usize) -> bool {
         let Some(files) = &self.files else { return false };
         // The first read may have to pass many aborted batches, whatever the others have taken.
-        let is_last = self.positions == [0] && self.readings[0].found() == 0;
-        let room = if is_last { MEMORY_MAX } else { room };
+        let only_first_waits = self.positions == [0] && self.readings[0].found() == 0;
+        let room = if only_first_waits { MEMORY_MAX } else { room };
         let bytes_max = if self.pages.len() > 1 { room.min(MEMORY_MAX) as u64 } else { READ_BYTES };
         let may_go_on = room > 0 || self.scan.is_none();
         let scan = self.scan.get_or_insert_with(|| LogScan::new(files, &self.readings, bytes_max));
@@ -277,7 +284,8 @@ fn continue_from_cache<F: DiskFile>(
     find(*pending.reading)
 }
 
-/// Lets the read with this position take at most `room` more bytes.
+/// Lets the read with this position take at most `room` more bytes. Without room it ends, unless it
+/// is the first, which must make progress.
 fn limit(reading: &mut Reading, position: usize, room: usize) {
     reading.bytes_max = reading.bytes_max.min(reading.bytes.saturating_add(room));
     reading.is_closed |= room == 0 && position > 0;

@@ -1,9 +1,20 @@
 //! A page of records while it is being filled. A [`Reading`] knows which record it needs next.
 //! `take.rs` gives it the entries that are found for that.
 //!
-//! Some reads first have to find their start. Each batch states the greatest time in its stream so
-//! far, and each batch of a base the number of records before it. So the read bisects: with the
-//! records 1..1000, it asks for the batch with record 500, then for 250 or 750, and so on.
+//! Its caller repeats three things until [`Reading::is_enough`]: [`Reading::resolve`] fixes the
+//! next record, [`Reading::wanted`] says what to look for, and the entries with that are taken.
+//! Then [`Reading::into_page`] gives the result. A read wants one of three things:
+//!
+//! 1. *Markers*, the batches that say which transactions were aborted. It must know those first.
+//! 2. Its start, the *goal*, if that is no sequence number. Each batch states the greatest time in
+//!    its stream so far, so the read bisects: with the *candidates* 1..1000, it asks for the batch
+//!    with record 500, then for 250 or 750, and so on.
+//! 3. The records for its page.
+//!
+//! A *row* of the index says which entry holds a batch. A compacted stream keeps its records before
+//! the *horizon* in a *base*, an internal stream whose numbers have holes. There the *rank* of a
+//! record is the number of records before it. A batch of a base states the rank at its beginning,
+//! so a read can bisect by that, too.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -31,6 +42,14 @@ const HEADERS_MAX: usize = 1 << 16;
 /// A page ends when it has skipped aborted batches of this size. Otherwise its reader could time
 /// out again and again.
 const SKIPPED_BYTES_MAX: usize = 32 << 20;
+
+/// A read that has not reached its goal asks for so many records at a time.
+const SEARCHED_RECORDS: usize = 1024;
+/// A read asks for one record for so many bytes that it has skipped.
+const SKIPPED_BYTES_PER_RECORD: usize = 64;
+/// The most records and bytes of one read for `values.log`.
+const VALUES_MAX: usize = 1 << 15;
+const VALUE_BYTES_MAX: usize = 2 << 20;
 
 /// The first record of a read that has to search for it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -66,17 +85,21 @@ pub(super) struct PassedBatch {
 /// A read of committed records that is in progress: the records found so far, and the limits.
 #[derive(Debug)]
 pub struct Reading {
+    // The stream, and the position in it.
     /// `None` stands for `default`, whose name a `const fn` cannot make.
     stream: Option<Name>,
+    /// The id that the stream must have; `None` accepts the first one that is found.
     pub(super) stream_id: Option<u64>,
     pub(super) start: Start,
     /// The next record to find; `None` until the start is resolved.
     pub(super) next_seq: Option<u64>,
     /// The end of the applied records. After a start, the index may name later ones.
     pub(super) end_seq: u64,
+    /// The stream's base, as the read has seen it last.
     pub(super) base: Option<Base>,
     /// The number of records in that base before `next_seq`, if a batch has shown it.
     pub(super) rank: Option<u64>,
+    /// The number after the last tombstone that compaction had removed when the page began.
     purged_seq: u64,
     pub(super) isolation: Isolation,
     pub(super) aborts: Aborts,
@@ -88,29 +111,37 @@ pub struct Reading {
     pub(super) ends: Option<Ends>,
     /// The size of the aborted batches that were skipped since the start was found.
     pub(super) skipped_bytes: usize,
+
+    // The search for the start.
     /// The start, until a record has reached it.
     pub(super) goal: Option<Goal>,
     /// While the read bisects: the records among which the first batch that reaches the goal
     /// begins.
     pub(super) candidates: Range<u64>,
-    /// What the zone map has not been told yet.
+    /// The batches that were too old. `zones.rs` takes them, so that later searches can skip them.
     pub(super) passed: Vec<PassedBatch>,
+
+    // The page.
+    /// The most records.
     limit: usize,
     pub(super) bytes_max: usize,
     /// Whether the page ends before its limits: the next record would exceed one, or other reads
     /// need the room.
     pub(super) is_closed: bool,
     pub(super) encoder: Option<RecordEncoder>,
+    /// The beginning of the page, which `encoder` has taken out of `records` and `batches`.
     pub(super) encoded: EncodedRecords,
     /// The part of `bytes` that is in `encoded`.
     pub(super) encoded_bytes: usize,
+    /// See [`RecordPage::has_append_time`].
     pub(super) has_append_time: bool,
     pub(super) records: Vec<StreamRecord>,
     /// When the batch with the first record was appended.
     pub(super) first_appended: AppendTime,
+    /// Which batches go into `batches` as they are stored, instead of into `records`.
     pub(super) undecoded: Undecoded,
     pub(super) batches: Vec<StoredBatch>,
-    /// How many of `records` and `batches` [`Self::release`] has seen.
+    /// How many of `records` and `batches` are from buffers that [`Self::release`] has dealt with.
     pub(super) released_records: usize,
     pub(super) released_batches: usize,
     /// The size of `records` and `batches`, in bytes.
@@ -121,14 +152,17 @@ pub struct Reading {
     pub(super) queue: Vec<QueuedBatch>,
     /// Their size without compression.
     pub(super) queued_bytes: usize,
-    /// The large batch in which this page has ended, or the one before it.
+    /// The rest of a large batch in which this page or the previous one has ended.
     pub(super) remainder: Option<Box<Remainder>>,
     /// Whether the read may return trimmed records that the log still holds.
     pub(super) reads_trimmed: bool,
     /// Whether the records before an unreadable entry are a result.
     may_end_early: bool,
+
+    // Where the next batches are.
     /// The next batches, as the index has named them.
     pub(super) rows: VecDeque<IndexRow>,
+    /// The most rows that one search in the index returns.
     pub(super) rows_max: usize,
     /// Whether the index was asked for rows after these.
     pub(super) has_extended_rows: bool,
@@ -136,9 +170,11 @@ pub struct Reading {
     pub(super) looked_up: Option<u64>,
     /// An entry that was not at the place that the index names.
     pub(super) misplaced: Option<u64>,
+    /// The error of the last step, until [`Self::take_failure`] reports it.
     pub(super) failed: Option<ReadError>,
 }
 
+/// Returns about the memory of so many records and headers, whose content has `bytes`.
 #[inline]
 const fn memory(bytes: usize, records: usize, headers: usize) -> usize {
     // The name of a header is an allocation of its own.
@@ -271,8 +307,8 @@ impl Reading {
     /// Starts a read of the beginning of these records for `values.log`, which keeps trimmed
     /// records until cleaning removes them.
     pub fn for_values(seqs: &Range<u64>) -> Self {
-        let limit = usize::try_from(seqs.end - seqs.start).unwrap_or(usize::MAX).min(1 << 15);
-        Self { reads_trimmed: true, ..Self::new(seqs.start, limit, 2 << 20) }
+        let limit = usize::try_from(seqs.end - seqs.start).unwrap_or(usize::MAX).min(VALUES_MAX);
+        Self { reads_trimmed: true, ..Self::new(seqs.start, limit, VALUE_BYTES_MAX) }
     }
 
     /// Returns whether this read finds the beginning of these records, and no others.
@@ -280,15 +316,19 @@ impl Reading {
         self.start == Start::Seq(seqs.start) && self.limit as u64 <= seqs.end - seqs.start
     }
 
+    /// Returns how many records the page has. A batch that is not decoded counts as one.
     #[inline]
     pub(super) const fn found(&self) -> usize {
         self.encoded.count + self.records.len() + self.batches.len()
     }
 
-    /// Goes on with the present base of the stream. Returns whether it can: if tombstones have gone
-    /// since the page began, the page must end, or its reader could not notice that.
+    /// Adopts the present base of the stream, and returns whether the page may go on.
+    ///
+    /// A page reports one `purged_seq`, by which its reader notices removed tombstones. So it must
+    /// end if that number has changed since its first record.
     pub(super) fn follow_base(&mut self, base: Option<Base>, purged_seq: u64) -> bool {
         if std::mem::replace(&mut self.base, base) != base {
+            // The base has changed, so what the read knows of its next batches is outdated.
             self.rank = None;
             self.looked_up = None;
             self.queued_bytes = 0;
@@ -315,11 +355,12 @@ impl Reading {
             return;
         }
         let seq = self.next_seq.unwrap_or(1);
+        // Compaction drops aborted records, so a base has none.
         let horizon = self.base.map_or(0, |base| base.horizon);
         self.aborts.follow(seq, horizon, self.aborted_seq, self.end_seq);
     }
 
-    /// Returns the number before which the read knows what to do with each batch.
+    /// Returns the number before which the read knows whether each batch is aborted, or need not.
     pub(super) fn known_seq(&self) -> u64 {
         let takes_all = self.isolation == Isolation::Uncommitted || !self.candidates.is_empty();
         if takes_all { self.end_seq } else { self.aborts.known_seq().min(self.end_seq) }
@@ -330,7 +371,8 @@ impl Reading {
         self.aborts.is_searching
     }
 
-    /// Returns the id under which the index has what the read needs for this number.
+    /// Returns the id under which the index has what the read needs for this number: that of the
+    /// stream's markers, of its base, or of the stream itself.
     pub(super) fn id_at(&self, seq: u64) -> u64 {
         if self.wants_markers()
             && let Some(id) = self.stream_id
@@ -355,6 +397,7 @@ impl Reading {
                 held.start
             }
         };
+        // A search for the last records counts them in a window, which it may now have to move.
         let next_seq = self.follow_window(next_seq, held);
         // A trim has removed some of the records that were to be skipped, so they are counted
         // again.
@@ -363,13 +406,13 @@ impl Reading {
             return self.resolve(held);
         }
         // A reader that named no number does not mind a trim before its first record.
-        let is_free = self.found() == 0 && !matches!(self.start, Start::Seq(_));
+        let may_skip_trimmed = self.found() == 0 && !matches!(self.start, Start::Seq(_));
         self.candidates.start = self.candidates.start.max(held.start);
-        *self.next_seq.insert(if is_free { next_seq.max(held.start) } else { next_seq })
+        *self.next_seq.insert(if may_skip_trimmed { next_seq.max(held.start) } else { next_seq })
     }
 
-    /// Lets a scan for a time go on at the record that `skip` returns for its next record and that
-    /// time.
+    /// Lets a search by time jump over records that are known to be too old. `skip(seq, since_ms)`
+    /// returns the first record from `seq` on that may be young enough.
     pub(super) fn skip_older(&mut self, skip: impl FnOnce(u64, u64) -> u64) {
         if let (Some(seq), Some(Goal::Time(since_ms))) = (self.next_seq, self.goal)
             && self.candidates.is_empty()
@@ -381,6 +424,7 @@ impl Reading {
     /// Ends the read in a stream that holds these records.
     pub fn into_page(mut self, held: &Range<u64>) -> RecordPage {
         let resume_seq = self.resolve(held);
+        // Among the holes of a base, only the rank tells how many records follow.
         let records_left = match self.base.filter(|base| resume_seq < base.horizon) {
             Some(_) if self.found() == 0 => None,
             Some(Base { horizon, records, .. }) => {
@@ -422,11 +466,12 @@ impl Reading {
             return NeededRecords { seq: start + (end - start) / 2, count: 1 };
         }
         let seq = self.next_seq.unwrap_or(1);
-        let left = if self.goal.is_some() { 1024 } else { self.limit - self.found() };
+        let missing =
+            if self.goal.is_some() { SEARCHED_RECORDS } else { self.limit - self.found() };
         // Aborted batches do not count for the limit, so the search must go further after some.
-        let left = left.max(self.skipped_bytes / 64) as u64;
+        let count = missing.max(self.skipped_bytes / SKIPPED_BYTES_PER_RECORD) as u64;
         let known = self.known_seq().saturating_sub(seq).max(1);
-        NeededRecords { seq, count: left.min(known) }
+        NeededRecords { seq, count: count.min(known) }
     }
 
     pub(super) const fn bytes_left(&self) -> u64 {
@@ -481,8 +526,10 @@ impl Reading {
             // The next row shows the size of this batch. Without it, the whole entry counts.
             let next = if is_filling { self.rows.get(at + 1) } else { None };
             let size = next.and_then(|next| next.span.bytes_before.checked_sub(span.bytes_before));
-            let bytes = size.unwrap_or(u64::MAX).saturating_sub(OVERHEAD_BYTES + BATCH_BYTES_MIN);
-            let bytes = bytes.min(place.bytes.into()).max(1);
+            // That size includes the framing of the batch, which a page does not count.
+            let content = size.unwrap_or(u64::MAX).saturating_sub(OVERHEAD_BYTES + BATCH_BYTES_MIN);
+            let bytes = content.min(place.bytes.into()).max(1);
+            // For Kafka only the first batch may exceed the limit. For others the last one may.
             let fits = if self.undecoded.is_for_kafka() { bytes <= left } else { left > 0 };
             left = left.saturating_sub(bytes);
             (at == 0 || fits && span.first_seq.saturating_sub(seq) < count)
@@ -490,8 +537,9 @@ impl Reading {
         })
     }
 
-    /// Returns the record after the rows, if they are few and end before the page does. Without
-    /// more, the read would fall behind those of its plan, and their entries would be read twice.
+    /// Returns the record from which more rows are needed, if the rows are few and end before the
+    /// page does. Reads of several streams share one pass over the log. One with too few rows would
+    /// fall behind the others, and their entries would be read twice.
     pub(super) fn lacks_rows_from(&self) -> Option<u64> {
         let NeededRecords { seq, count } = self.wanted();
         let first = self.rows.front()?.span;

@@ -1,4 +1,5 @@
-//! One pass over the log for several reads, whose rows are known.
+//! One pass over the log for several reads, which know from the index where their batches are.
+//! Below, `a` to `d` are the reads, and one system call reads each *extent*.
 //!
 //! ```text
 //!  log       a1 b1 a2 c1 b2 · · · · · · a3 c2 · · · · · d1
@@ -81,12 +82,15 @@ fn merge<I: Iterator<Item = (EntryPlace, u64)>>(
 
 /// Chooses batches of about `bytes_max`, and at least one for the first read.
 fn choose(readings: &[Reading], bytes_max: u64) -> Vec<Pick> {
+    // Tiny batches count for more, so that `bytes_max` also limits their number.
     let weigh = |(place, bytes): (_, u64)| (place, bytes.max(bytes_max / BATCHES_MAX));
     let mut lists =
         Vec::from_iter(readings.iter().map(|reading| reading.places().map(weigh).peekable()));
+    // Three quarters of the bytes are chosen in the order of the log.
     let mut in_order = Vec::new();
     let mut picks = Vec::new();
     let mut bytes = merge(&mut lists, bytes_max / 4 * 3, &mut in_order);
+    // The rest is for the reads that have got nothing.
     let mut is_served = vec![false; readings.len()];
     for pick in &in_order {
         is_served[pick.reading] = true;
@@ -101,6 +105,7 @@ fn choose(readings: &[Reading], bytes_max: u64) -> Vec<Pick> {
     }
     // Compressed batches may fill the pages early, so those that are out of order come first.
     picks.append(&mut in_order);
+    // What those have left over is chosen in the order of the log again.
     merge(&mut lists, bytes_max.saturating_sub(bytes), &mut picks);
     picks.dedup();
     picks
@@ -179,17 +184,20 @@ impl<F: DiskFile> LogScan<F> {
                 reading.misplaced = Some(place.index);
                 continue;
             };
-            let held = reading.memory();
+            let memory_before = reading.memory();
+            // A read fails unless its first entry has the batch that it needs next.
             let has_begun = std::mem::replace(&mut self.has_begun[at], true);
             let taken =
                 if has_begun { reading.take_entry(entry) } else { reading.take_first(entry) };
-            shared += reading.memory() - held;
+            shared += reading.memory() - memory_before;
             reading.failed = taken.and_then(|()| reading.take_queued()).err();
-            added += reading.memory() - held;
+            added += reading.memory() - memory_before;
         }
+        // Records that are encoded for their protocol no longer point into the buffer.
         for pick in &extent.picks {
             shared = shared.saturating_sub(readings[pick.reading].encode());
         }
+        // If the others use little of it, they are copied, so that the buffer can be freed.
         for pick in &extent.picks {
             readings[pick.reading].release(is_sparse(extent.span.bytes(), shared));
         }

@@ -3,6 +3,23 @@
 //! The thread that owns the streams does that for entries in memory, so [`Reading::take`] never
 //! decompresses. A compressed batch waits in a queue instead, for [`Reading::take_queued`] on
 //! another thread.
+//!
+//! [`Reading::use_batch`] decides what becomes of the batch that the read needs next:
+//!
+//! | if | the batch is |
+//! | --- | --- |
+//! | the read bisects or counts, to find its start (its *goal*) | only looked at |
+//! | it is aborted, or has no records | skipped |
+//! | it must be decompressed, or follows a queued one | queued |
+//! | the reader takes stored bytes, as Kafka's consumers do | *left* undecoded, and added whole |
+//! | none of these | decoded, and added record by record |
+//!
+//! Records are not copied: they point into the buffer that they were read from, and so keep all of
+//! it in memory. If they use under a third of it, the buffer is *sparse*, and [`Reading::release`]
+//! copies them out.
+//!
+//! A *base* is the compacted part of a stream. The *rank* of a record is the number of those before
+//! it there.
 
 use std::ops::Range;
 
@@ -42,6 +59,7 @@ pub(super) struct Remainder {
     /// The number of records before these, if they belong to a base.
     rank: Option<u64>,
     appended: AppendTime,
+    /// The error of the read if the records turn out to be malformed.
     error: RecordsError,
     /// The size of the buffer that holds the records.
     pub(super) bytes: usize,
@@ -71,21 +89,22 @@ impl Reading {
         &mut self,
         entries: impl IntoIterator<Item = &'a Entry>,
     ) -> Result<(), ReadError> {
-        let held = self.memory();
-        let mut shared = 0;
+        let memory_before = self.memory();
+        let mut buffer_bytes = 0;
         let mut result = Ok(());
         for (at, entry) in entries.into_iter().enumerate() {
-            shared += entry.frame.len();
+            buffer_bytes += entry.frame.len();
             result = if at == 0 { self.take_first(entry) } else { self.take_entry(entry) };
             if result.is_err() {
                 break;
             }
         }
-        self.release(is_sparse(shared, self.memory() - held));
+        self.release(is_sparse(buffer_bytes, self.memory() - memory_before));
         result
     }
 
-    /// Takes an entry that must have the next batch. If it has not, it would come again and again.
+    /// Takes an entry that must have the next batch. If the read makes no progress with it, that is
+    /// an error, because the read would ask for the same entry for ever.
     pub(super) fn take_first(&mut self, entry: &Entry) -> Result<(), ReadError> {
         let progress =
             |read: &Self| (read.wanted(), read.goal, read.candidates.clone(), read.queue.len());
@@ -103,11 +122,13 @@ impl Reading {
         for QueuedBatch { stored, error } in std::mem::take(&mut self.queue) {
             let batch = stored.batch();
             if self.needs(&batch) {
-                self.release(true);
-                let held = self.memory();
-                let shared = batch.decompressed_bytes().unwrap_or(usize::MAX);
+                // Earlier records may still point into another buffer, whose size is unknown here.
+                let copies_earlier_records = true;
+                self.release(copies_earlier_records);
+                let memory_before = self.memory();
+                let buffer_bytes = batch.decompressed_bytes().unwrap_or(usize::MAX);
                 self.take_batch(&batch, stored.bytes.clone(), stored.is_aborted, error)?;
-                self.release(is_sparse(shared, self.memory() - held));
+                self.release(is_sparse(buffer_bytes, self.memory() - memory_before));
             }
         }
         Ok(())
@@ -116,12 +137,12 @@ impl Reading {
     /// Goes on within the batch in which the page before has ended.
     pub(super) fn take_remainder(&mut self) -> Result<(), ReadError> {
         let Some(mut rest) = self.remainder.take() else { return Ok(()) };
-        let held = self.memory();
+        let memory_before = self.memory();
         let mut records = rest.records.records();
         self.note_time(rest.appended);
         let is_through =
             self.take_from(&mut records, &mut rest.rank, &rest.records.bytes).ok_or(rest.error)?;
-        self.release(is_sparse(rest.bytes, self.memory() - held));
+        self.release(is_sparse(rest.bytes, self.memory() - memory_before));
         rest.records = records.into_owned(&rest.records.bytes);
         if !is_through && self.is_full() {
             self.remainder = Some(rest);
@@ -131,7 +152,7 @@ impl Reading {
 
     /// Passes the records so far to the encoder, if there is one. Returns the memory that they had.
     pub(super) fn encode(&mut self) -> usize {
-        let held = self.memory();
+        let memory_before = self.memory();
         let bytes = self.bytes - self.encoded_bytes;
         let Some(encode) = self.encoder else { return 0 };
         if bytes < ENCODED_BYTES_MIN {
@@ -146,7 +167,7 @@ impl Reading {
         self.encoded.count += self.records.len() + self.batches.len();
         self.records.clear();
         self.batches.clear();
-        let freed = held - self.memory() + bytes;
+        let freed = memory_before - self.memory() + bytes;
         // The encoding may be shorter than its estimate, but a page that was full must stay so.
         self.is_closed |= self.is_full();
         self.bytes = self.encoded_bytes + piece.len();
@@ -179,6 +200,7 @@ impl Reading {
         let ids = [self.stream_id, self.base.map(|base| base.id)];
         for batch in body.batches().filter(|batch| ids.contains(&Some(batch.span.stream))) {
             if self.wants_markers() && Some(batch.span.stream) == self.stream_id {
+                // The read must learn which transactions were aborted before it takes records.
                 self.aborts.take(&batch, self.next_seq.unwrap_or(1));
             }
             if self.needs(&batch) {
@@ -191,32 +213,36 @@ impl Reading {
     /// Uses the next batch for what the read is doing: to bisect, to count, or to fill its page.
     fn use_batch(&mut self, entry: &Entry, batch: &EncodedBatch<'_>) -> Result<(), RecordsError> {
         if !self.candidates.is_empty() {
+            // The read still bisects. A batch of a base also says how many records end with it.
             let records = batch.embedded().and_then(|embedded| {
                 Some(embedded.records_before? + u64::from(embedded.head.count.cast_unsigned()))
             });
             self.bisect(batch.span.seqs(), batch.greatest_ms, records);
             return Ok(());
         }
-        let is_aborted =
-            self.aborts.hides(batch) || batch.imported().is_some_and(|head| head.count == 0);
+        // An import stores numbers that have no records as an empty batch.
+        let is_gap = || batch.imported().is_some_and(|head| head.count == 0);
+        let is_aborted = self.aborts.hides(batch) || is_gap();
         if is_aborted && self.queue.is_empty() && !self.leaves_all() {
             self.skip(batch);
             return Ok(());
         }
+        // A search for the last so many records may only have to count those of this batch.
         if self.count(batch) {
             return Ok(());
         }
 
         let bytes = entry.frame.slice_ref(batch.bytes);
         let error = RecordsError::of(entry);
-        let plain_bytes = batch.decompressed_bytes();
-        let must_decompress = plain_bytes.is_some() && !self.leaves(batch);
+        // It is `None` unless the batch is compressed.
+        let decompressed_bytes = batch.decompressed_bytes();
+        let must_decompress = decompressed_bytes.is_some() && !self.leaves(batch);
         if !must_decompress && self.queue.is_empty() {
             return self.take_batch(batch, bytes, is_aborted, error);
         }
         // All batches after a queued one wait, too, so that the page stays in order.
-        self.queued_bytes += match plain_bytes {
-            Some(plain_bytes) if must_decompress => plain_bytes,
+        self.queued_bytes += match decompressed_bytes {
+            Some(length) if must_decompress => length,
             Some(_) | None => batch.bytes.len(),
         };
         let is_sparse = is_sparse(entry.frame.len(), bytes.len());
@@ -225,7 +251,7 @@ impl Reading {
         Ok(())
     }
 
-    /// Adds the wanted values of a plain entry.
+    /// Adds the wanted values of a plain entry, which has only values of `default`, and no batches.
     fn take_plain(&mut self, entry: &Entry) -> Result<(), ReadError> {
         let wanted = self.wanted().seq;
         let seqs = entry.header.first_seq..entry.header.next_seq();
@@ -252,8 +278,8 @@ impl Reading {
     fn needs(&self, batch: &EncodedBatch<'_>) -> bool {
         let NeededRecords { seq: wanted, count } = self.wanted();
         let next = self.queue.last().map_or(wanted, |last| last.stored.seqs().end);
-        // Among the gaps of an import, numbers do not count the records. But a batch has one at
-        // least.
+        // The number of queued records. Among the gaps of an import, sequence numbers do not show
+        // it, so each batch counts as one.
         let queued = if wanted < self.gap_seq { self.queue.len() as u64 } else { next - wanted };
         let has_room = self.queue.is_empty()
             || queued < count
@@ -294,6 +320,7 @@ impl Reading {
         }
     }
 
+    /// Returns whether every batch goes into the page as it is, even an aborted one.
     fn leaves_all(&self) -> bool {
         self.undecoded == Undecoded::All
     }
@@ -303,14 +330,15 @@ impl Reading {
         if !self.undecoded.is_for_kafka() {
             return self.leaves_all();
         }
-        // The wanted part of a batch is decoded, so that no trimmed record leaves the node. So is
-        // one with holes.
+        // A batch that is wanted only in part is decoded, so that no trimmed record leaves the
+        // node. So is a batch with holes.
         let is_whole = |head: &BatchHead| {
             self.goal.is_none()
                 && head.is_dense()
                 && head.first_seq() >= self.wanted().seq
                 && batch.span.next_seq() <= self.end_seq
         };
+        // Only a batch in Kafka's encoding can be passed on, and not one that belongs to a base.
         let Some(sent) = batch.embedded() else { return false };
         sent.records_before.is_none()
             && is_whole(&sent.head)
@@ -344,8 +372,12 @@ impl Reading {
         if self.leaves(batch) {
             let stored = StoredBatch::new(batch, bytes, is_aborted);
             // Compaction has to decompress what it gets.
-            let work = || batch.decompressed_bytes().unwrap_or(batch.bytes.len());
-            if self.admit(if self.leaves_all() { work() } else { stored.sent().len() }) {
+            let counted_bytes = if self.leaves_all() {
+                batch.decompressed_bytes().unwrap_or(batch.bytes.len())
+            } else {
+                stored.sent().len()
+            };
+            if self.admit(counted_bytes) {
                 self.batches.push(stored);
                 self.next_seq = Some(batch.span.next_seq());
             }
@@ -368,10 +400,12 @@ impl Reading {
             AppendTime { log_ms: batch.span.log_ms, time_of_day_ms: batch.time_of_day_ms };
         self.note_time(appended);
         let is_through = self.take_from(&mut records, &mut rank, &unpacked).ok_or(error)?;
+        // Otherwise the next page would have to skip or to decompress the same records again.
         let is_begun =
             self.next_seq > Some(batch.span.first_seq) || batch.decompressed_bytes().is_some();
         if !is_through && is_begun && self.is_full() && unpacked.len() >= LARGE_BATCH_BYTES {
             let mut records = records.into_owned(&unpacked);
+            // These bytes still point into their entry, which the rest must not keep in memory.
             if batch.decompressed_bytes().is_none() {
                 records.bytes = Bytes::copy_from_slice(&records.bytes);
             }
@@ -389,7 +423,7 @@ impl Reading {
     }
 
     /// Moves `records` and their `rank` to the wanted record, and takes them from there. Returns
-    /// whether it has seen them all, or `None` if they are malformed.
+    /// whether it has seen them all, or `None` if they are malformed. They point into `owner`.
     fn take_from(
         &mut self,
         records: &mut BatchRecords<'_>,

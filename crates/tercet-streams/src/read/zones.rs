@@ -49,10 +49,13 @@ impl Zones {
     /// Records that none of these records is later than `latest_ms`.
     pub(crate) fn note(&mut self, stream: u64, seqs: Range<u64>, latest_ms: u64, bytes: usize) {
         let key = (stream, seqs.start);
+        // Zones must not overlap, so these records count only up to the next one.
         let after = self.0.range(key..(stream, seqs.end)).next();
         let next_seq = after.map_or(seqs.end, |((_, first), _)| *first);
         match self.0.range_mut((stream, 0)..=key).next_back().map(|(_, zone)| zone) {
+            // The zone before them has their beginning already.
             Some(zone) if zone.next_seq > seqs.start => {}
+            // It ends where they begin, and may still grow.
             Some(zone) if zone.next_seq == seqs.start && zone.bytes < ZONE_BYTES => {
                 let latest_ms = latest_ms.max(zone.latest_ms);
                 *zone = Zone { next_seq, latest_ms, bytes: zone.bytes + bytes };

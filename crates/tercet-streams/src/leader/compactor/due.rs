@@ -1,5 +1,9 @@
 //! When a stream is due for a pass. The catalog alone says so.
 //!
+//! A *pass* compacts one stream. Its *base* has what earlier passes have kept, and its *tail* has
+//! the records from the *horizon* on. A pass moves the horizon, but not over an open transaction,
+//! over a job that a queue has not finished, or over a record that is younger than the least *lag*.
+//!
 //! | cause | condition |
 //! | --- | --- |
 //! | a request | the horizon is before the requested number, and the jobs up to it are finished |
@@ -43,7 +47,8 @@ pub(super) fn compacted(catalog: &Catalog) -> impl Iterator<Item = (u64, Compact
     })
 }
 
-/// Returns the size from which a tail is so many millionths of its stream.
+/// Returns the size from which a tail is so many millionths of its stream. It solves
+/// `tail / (base + tail) = dirty_ppm / 1_000_000`.
 fn tail_for(base_bytes: u64, dirty_ppm: u64) -> u64 {
     let bytes = u128::from(base_bytes) * u128::from(dirty_ppm);
     bytes.div_ceil(u128::from(1_000_000 - dirty_ppm).max(1)).try_into().unwrap_or(u64::MAX)
@@ -111,20 +116,23 @@ impl<'a> CompactedStream<'a> {
         stops
     }
 
-    /// Returns the pass that is due at a log time, with its most urgent cause.
+    /// Returns the pass that is due at a log time, with its most urgent cause. A client has asked
+    /// for passes until the horizon reaches `wanted_seq`.
     pub(super) fn if_due(self, wanted_seq: u64, log_ms: u64) -> Option<DuePass<'a>> {
         let Compaction { min_lag, max_lag, dirty_ppm, tail_bytes, tail_age, .. } = self.settings;
         let age = Duration::from_millis(log_ms.saturating_sub(self.tail.cut.oldest_ms));
         let has_tail = self.tail.cut.first_seq < self.stable_seq && age >= min_lag;
 
+        // An old tail need not have the least size.
         let by_size = if age >= tail_age { 1 } else { tail_bytes };
         let bytes_min = tail_for(self.base_bytes, dirty_ppm).max(by_size);
-        // What a pass needs of the tail if time alone causes it.
+        // The bytes of the tail that a pass needs if time causes it, or `None` if time does not.
+        // Tombstones whose retention is over are worth a pass even without a tail.
         let for_time = match self.ripe_tombstones(log_ms) {
             Some(_) => Some(0),
             None => (has_tail && age >= max_lag).then_some(1),
         };
-        // Otherwise each finished job would cause another pass.
+        // A request waits for all jobs before its number, or each finished one would cause a pass.
         let waits_for_job = self.job.is_some_and(|job| job.seq < wanted_seq);
         if has_tail && wanted_seq > self.tail.cut.first_seq && !waits_for_job {
             Some(DuePass { subject: self, cause: Cause::Request, bytes_min: for_time.unwrap_or(1) })

@@ -1,8 +1,9 @@
 //! Keeps a pass from pushing records over their stream's size limit.
 //!
-//! Survivors can take more than the batches that they replace: their framing differs, and a
-//! producer may have a better encoder. A limit keeps the end of a stream, so a base stores by how
-//! much its end has grown at most, and may exceed the limit by that much:
+//! A *pass* of compaction writes the records that it keeps to an internal stream, the *base*. There
+//! they can take more than before: their framing differs, and a producer may have a better encoder.
+//! A limit keeps the end of a stream, so a base stores by how much its end has grown at most, and
+//! may exceed the limit by that much:
 //!
 //! ```text
 //!  batches    1..11   11..21   21..31
@@ -10,6 +11,9 @@
 //!  after        130       90      120
 //!  growth        40       20       20      stored as "11:40 31:20"
 //! ```
+//! From the three batches on, the base has grown by 40, 10 and 20. The row *growth* has the
+//! greatest of these from each batch on, because later trims shorten the base. Equal numbers are
+//! one *step*.
 
 use crate::catalog::Catalog;
 use crate::format::Change;
@@ -59,9 +63,10 @@ impl Growth {
 /// Finds the growth of a base while it is written.
 #[derive(Default, Debug)]
 pub(super) struct GrowthMeter {
+    /// The size of the base so far.
     written: u64,
-    /// The size that the base would get if nothing grew or shrank from some batch on. The sizes
-    /// rise.
+    /// For some batches, the size that the base would get if nothing grew or shrank from there on.
+    /// The final size less that is the growth from there on. The sizes rise along the list.
     forecasts: Vec<GrowthStep>,
 }
 
@@ -72,6 +77,7 @@ impl GrowthMeter {
         let steps = &mut self.forecasts;
         let forecast = self.written + source_bytes;
         self.written += bytes;
+        // An earlier batch with a forecast that is no lower has grown no more than this one.
         steps.retain(|step| step.bytes < forecast);
         steps.push(GrowthStep { end_seq, bytes: forecast });
         if steps.len() > STEPS_MAX {

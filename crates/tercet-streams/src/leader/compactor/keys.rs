@@ -1,6 +1,11 @@
 //! The map from each key in a tail to its last sequence number. It takes 21 bytes for a key of any
 //! length.
 //!
+//! A pass of compaction keeps the latest record of each key. It reads the *tail*, the records that
+//! are new since the last pass, and then asks which records of the tail and of the older *base* are
+//! replaced. The map has a *digest* for a key, and a *place* for a record: its distance from the
+//! beginning of the tail, with wide gaps shortened, so that it fits into 32 bits.
+//!
 //! Each use of the map misses the processor's cache. So a bit for each record of the tail says
 //! whether a later one has replaced it, and only the records of the base need a lookup.
 //!
@@ -23,9 +28,9 @@ const RECORDS_MAX: u64 = 1 << 27;
 /// A wider gap between two batches counts as so many records. Its row in `Keys::runs` takes as many
 /// bits.
 const GAP_RECORDS: u64 = 128;
-/// A file takes so many times the keys of the map, from the tail and again from the base.
+/// The file takes so many times the keys of the map: from the tail, and again from the base.
 const SPILL_TIMES: u64 = 75;
-/// A run of the file has this part of the keys of the map.
+/// The file is written in sorted pieces, each with this part of the keys of the map.
 const RUN_PART: usize = 8;
 /// In the file, a number with this bit is the place of a record in the base.
 const OF_BASE: u32 = 1 << 31;
@@ -87,15 +92,18 @@ struct PlaceRun {
 #[derive(Debug)]
 pub(super) struct Keys<F> {
     secrets: [RandomState; 2],
-    /// The records of the tail go by their places: see `runs`.
+    /// The place of the last record of each key.
     last: HashMap<Digest, u32, BuildHasherDefault<Unchanged>>,
+    /// The places of the tail whose key has a later record.
     replaced: Bits,
+    /// The beginning of the tail.
     first_seq: u64,
     /// The runs, in order. Between two of them, an import has left a wide gap.
     runs: Vec<PlaceRun>,
     /// The number after the last batch with records.
     next_seq: u64,
     keys_max: usize,
+    /// The file, from when the map is full until the keys are matched.
     spill: Option<Spill<F>>,
     /// The most records of the tail that the file may take.
     spill_max: u64,
@@ -158,6 +166,7 @@ impl<F: DiskFile> Keys<F> {
         self.next_seq = self.next_seq.max(seqs.end);
         let records = self.place_of(self.next_seq).expect("it is in the last run");
         let fits = self.last.len() as u64 + u64::from(count) <= self.keys_max as u64;
+        // The keys stay in memory while they fit, and otherwise move to the file if that has room.
         if is_first || !self.has_spilled() && fits && records <= RECORDS_MAX {
             return Ok(true);
         }

@@ -1,8 +1,15 @@
 //! Compaction: a leader replaces the beginning of a stream by the latest record of each key.
 //!
-//! `catalog/compaction/` draws the base and the tail, `due.rs` says when a pass begins, and
-//! `pass.rs` finds the survivors. This file puts them into the log, one pass and one entry at a
-//! time:
+//! ```text
+//!  before   base [k1 . . k2 . k3]  tail [k1 k4 k2 k1 | k5]      | is the horizon
+//!  write    next [.  . . .  . k3         .  k4 k2 k1]           the numbers stay
+//! ```
+//! A *pass* writes the *survivors*, the records that stay of all before the *horizon*, to an
+//! internal stream. The *switch* makes that the new *base*, and trims the *tail* to the horizon. A
+//! *tombstone* is a record that deletes its key.
+//!
+//! `due.rs` says when a pass begins, and `pass.rs` finds the survivors in background jobs. This
+//! file puts them into the log, one pass and one entry at a time:
 //!
 //! ```text
 //!  Begin ──► survivors, survivors, … ──► Switch        or at any point: Abort
@@ -204,6 +211,7 @@ impl<F: DiskFile> Compactor<F> {
         let phase = if lookups.is_empty() {
             PassPhase::Mapping
         } else {
+            // The pass must first find the batch before which it has to stop.
             PassPhase::Bounding(lookups, due.bytes_min)
         };
         let entry_bytes = usize::try_from(entry_bytes(view)).expect("small");
@@ -349,6 +357,7 @@ impl<F: DiskFile> Compactor<F> {
         if let Some(draft) = draft {
             ended.written_bytes = pass.note_written(draft.catalog());
             step = Self::step(&mut pass, sizes.room_for_pass(), draft, find_cut);
+            // The next job waits until this entry is applied. Without one, 0 lets it go on at once.
             self.awaited = Some(if draft.is_empty() { 0 } else { draft.catalog().index() + 1 });
         }
         if step == AfterJob::Wait {
@@ -370,6 +379,7 @@ impl<F: DiskFile> Compactor<F> {
 
     /// Lets the stream of a pass rest after its last step, and reports the pass if it is worth it.
     fn end_pass(&mut self, pass: &mut Pass<F>, step: AfterJob, now: Duration, sizes: Sizes) {
+        // The stream rests from passes for this cause, and for less urgent ones.
         let (cause, obstacle) = match step {
             AfterJob::Switched => (Cause::Time, None),
             AfterJob::Stopped(None) => (Cause::Size, None),
@@ -397,8 +407,8 @@ impl<F: DiskFile> Compactor<F> {
         self.stage = CompactorStage::Idle(search_at);
     }
 
-    /// Adds the next step of a pass to a draft. The tip says how far the pass is, because Raft may
-    /// refuse an entry.
+    /// Adds the next step of a pass to the draft of an entry. The draft's catalog, the *tip*, says
+    /// how far the pass is, because Raft may refuse an entry. The pass may write `room` more bytes.
     fn step(
         pass: &mut Pass<F>,
         room: u64,
@@ -487,6 +497,7 @@ fn write_base<F: DiskFile>(
 fn add_switch<F: DiskFile>(draft: &mut Draft<'_>, pass: &Pass<F>, next: u64, base: Cut) {
     let outcome = pass.outcome(draft.log_ms);
     let limit = draft.stream(pass.id).extent.retention.bytes;
+    // A base that has grown may exceed a size limit by that much. Only then is the growth stored.
     let growth = limit.and(pass.writer.meter.growth().to_change());
     draft.change(pass.id, Change::Pass(PassStep::Switch { base, tail: pass.horizon, outcome }));
     if let Some(change) = growth {

@@ -1,4 +1,8 @@
-//! Lets a pass give way to clients. A *step* is one job, with the commit of its entry.
+//! Lets a pass of compaction give way to clients.
+//!
+//! A *step* is one background job of the pass, with the commit of its entry. If the log has got
+//! other entries during a step, clients are writing, and the pass pauses for twice as long as the
+//! step took. An *urgent* pass, such as one for which writers wait, does not pause.
 
 use std::time::Duration;
 
@@ -22,7 +26,7 @@ pub(super) struct Pace {
 
 impl Pace {
     /// Ends the last step, and begins the next one unless the pass pauses. Returns whether it has
-    /// begun.
+    /// begun. `index` is the applied index.
     pub(super) fn begin_step(&mut self, now: Duration, index: u64, is_urgent: bool) -> bool {
         // One entry may be the step's own.
         if let Some(step) = self.step

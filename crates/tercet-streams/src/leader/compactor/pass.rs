@@ -1,6 +1,11 @@
 //! One pass over one stream. It moves between the leader and a job, and each job takes about two
 //! megabytes.
 //!
+//! A *pass* keeps the latest record of each key. The stream's *base* has what earlier passes have
+//! kept, and its *tail* the later records. The pass replaces all before a point in the tail, the
+//! *horizon*, by the *survivors*. These wait in an *outbox* until the leader appends them as the
+//! next base. A *tombstone* is a record without a value, which deletes its key.
+//!
 //! ```text
 //!  Bounding ───────────────► Mapping ────────────────► Copying ──────────────► Done
 //!  finds the first batch     reads the tail up to      reads base and tail up to the horizon,
@@ -80,7 +85,7 @@ pub(crate) struct Pass<F> {
     stable_seq: u64,
     /// The first unfinished job at the beginning.
     job: Option<BlockingJob>,
-    /// That queue, if the part of the tail that it holds back would be enough for a pass.
+    /// That job's queue, if the part of the tail that it holds back would be enough for a pass.
     pub(super) lagging_queue: Option<ConsumerName>,
     /// The numbers that the phase has still to read.
     left: Range<u64>,
@@ -110,6 +115,7 @@ pub(crate) struct Pass<F> {
     pub(super) written_bytes: u64,
     /// The last outcome, with the tombstones that this pass has removed.
     outcome: PassOutcome,
+    /// Whether a tombstone is among the survivors, and must wait for a later pass.
     has_tombstones: bool,
 }
 
@@ -208,7 +214,7 @@ impl<F: DiskFile> Pass<F> {
             | PassPhase::Needless
             | PassPhase::Failed(_) => false,
         };
-        // A trim has removed all that the trimmed records could supersede.
+        // Trimmed records can be skipped: all that they could replace is trimmed, too.
         self.left.start = self.left.start.max(first_seq).min(self.left.end);
         match std::mem::replace(&mut self.input, PassInput::None) {
             PassInput::Read(reading) => Some(*reading),
@@ -283,7 +289,7 @@ impl<F: DiskFile> Pass<F> {
             PassInput::Batches(batches) => {
                 for stored in &batches {
                     if self.take(disk, stored).is_none() {
-                        // No repair of an entry helps.
+                        // The checksum was right, so this must not ask for the repair of an entry.
                         self.fail(ReadError::Repairing);
                         return;
                     }
@@ -360,6 +366,7 @@ impl<F: DiskFile> Pass<F> {
             }
         }
         spans.retain(|span| span.first_seq < self.tail.next_seq);
+        // The size of the stream before the first batch that must stay, with all that was trimmed.
         let mut bytes_before = self.tail.total_bytes;
         if let Some(stop) = spans.into_iter().min_by_key(|span| span.first_seq) {
             bytes_before = stop.bytes_before;
@@ -385,6 +392,7 @@ impl<F: DiskFile> Pass<F> {
                 .imported()
                 .map_or(batch.span.seqs(), |head| head.first_seq()..head.next_seq());
             let fits = self.keys.make_room_for(disk, &seqs, batch.new_records()).ok()?;
+            // No more keys can be mapped, so the horizon stays before this batch.
             if !fits {
                 self.left.end = self.left.start;
             }
@@ -428,6 +436,7 @@ impl<F: DiskFile> Pass<F> {
         let unpacked = batch.unpack(&stored.bytes)?;
         let left = self.left.clone();
         let mut records = batch.records(&unpacked);
+        // In a base, the place of a record is the number of records before it.
         let places = batch.embedded().and_then(|embedded| embedded.records_before).unwrap_or(0)..;
         if is_mapping {
             for record in records.by_ref().filter(|record| left.contains(&record.seq)) {

@@ -1,6 +1,9 @@
-//! The keys of a pass that do not fit into memory. They go to a temporary file, in *runs* that are
-//! sorted by the first byte of each digest. Equal keys are then in the same *bucket*, and one
-//! bucket fits into memory:
+//! The keys of a pass of compaction that do not fit into memory. The pass needs equal keys
+//! together, to find the latest record of each.
+//!
+//! An *item* is the *digest* (hash) of a key, and a number that stands for its record. The items go
+//! to a temporary file, in *runs* that are sorted by the first byte of each digest. Equal keys are
+//! then in the same *bucket*, and one bucket fits into memory:
 //!
 //! ```text
 //!  run 1  [0 0 │ 1 1 1 │ … │ 255]

@@ -1,5 +1,10 @@
 //! Packs the survivors of a pass into batches that cover all numbers of the base, without a gap.
 //!
+//! A *pass* of compaction keeps some records, the *survivors*, and writes them to an internal
+//! stream, the *base*. They keep their numbers, so a batch also *covers* the holes next to its
+//! records: with the survivors 3, 4 and 9, the batches may cover 1..5 and 5..10. A *source* is a
+//! batch that the pass has read, and the *horizon* is the number at which the base ends.
+//!
 //! A batch that loses no record is copied. The others are encoded again with their own codec, and
 //! in one piece, because similar records compress well only together.
 //!
@@ -39,9 +44,13 @@ pub(super) struct BaseWriter {
     pub(super) records: u64,
     /// The log time of the latest source, which that of no batch falls below.
     log_ms: u64,
+    /// The size up to which batches are merged.
     bytes_max: usize,
+    /// The stream's limit of age.
     age_limit_ms: Option<u64>,
+    /// The log time at which the pass began.
     now_ms: u64,
+    /// Finds by how much the base is larger than its sources.
     pub(super) meter: GrowthMeter,
     /// The size from the latest source up to the horizon, without the growth of earlier passes.
     source_bytes: u64,
@@ -92,7 +101,7 @@ impl BaseWriter {
         self.meter = GrowthMeter::default();
     }
 
-    /// Adds the records that stay of a batch.
+    /// Adds the records that stay of a batch. `source_bytes` is the size from it up to the horizon.
     pub(super) fn add<'a>(
         &mut self,
         source: &EncodedBatch<'_>,
@@ -153,6 +162,7 @@ impl BaseWriter {
             self.close(None);
         }
         let RecordRef { seq, time_ms, value, key, headers } = record;
+        // One batch covers at most `SEQS_MAX` numbers, so empty ones cover the rest of a wide hole.
         self.cover_up_to(seq + 1, BatchWriter::SEQS_MAX);
         let open =
             self.open.get_or_insert_with(|| Open::new(self.next_seq, codec, self.source_bytes));
@@ -163,8 +173,11 @@ impl BaseWriter {
         open.next_seq = seq + 1;
     }
 
-    /// Returns whether a log time is in another window than the last one. The windows are aligned
-    /// powers of two, so that no number of passes moves a record out of its own.
+    /// Returns whether a source with this log time is too young to be merged with the last one.
+    ///
+    /// Time is divided into windows of at most an eighth of the age, and only sources within one
+    /// are merged. The windows are aligned powers of two, so that repeated passes cannot move a
+    /// record out of its own.
     fn is_much_later(&self, log_ms: u64) -> bool {
         let own_age_ms = || self.now_ms.saturating_sub(log_ms).max(AGE_MIN_MS);
         let bits = (self.age_limit_ms.unwrap_or_else(own_age_ms) / PART).max(1).ilog2();
@@ -197,6 +210,7 @@ impl BaseWriter {
             SurvivorsKind::Copied { head, plain_bytes } => {
                 let last_delta = i32::try_from(seqs.end - seqs.start - 1).expect("below SEQS_MAX");
                 let attributes = head.attributes & (CODEC | APPEND_TIME);
+                // In Kafka's encoding, -1 says that a batch has no producer.
                 BatchHead { attributes, last_delta, producer: (-1, -1, -1), ..head }
                     .seal(&mut bytes);
                 plain_bytes

@@ -1,5 +1,8 @@
 //! The rules for the form of an operation. They need no catalog, so every leader gives the same
 //! answer.
+//!
+//! In the name `orders:2`, `split` finds the topic `orders` and the partition 2. A name without a
+//! number is partition 0, and also stands for the whole topic.
 
 use crate::{
     Action, Compaction, GROUP_NOTE_BYTES_MAX, ImportAction, NOTE_BYTES_MAX, Operation,
@@ -9,6 +12,7 @@ use crate::{
 /// Checks what does not depend on the catalog. `earlier` are the operations before this one.
 pub(super) fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), &'static str> {
     let appends = |other: &Operation| other.stream == operation.stream && other.appends();
+    let names_partition = || operation.stream.split().1 > 0;
     let is_of_topic =
         matches!(operation.import(), Some(ImportAction::Begin(_) | ImportAction::Finish(_)));
     Err(match &operation.action {
@@ -33,7 +37,7 @@ pub(super) fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), 
         Action::Import(_) if is_of_topic && earlier.iter().any(Operation::appends) => {
             "an import must begin or finish before the appends"
         }
-        Action::Import(_) if is_of_topic && operation.stream.split().1 > 0 => {
+        Action::Import(_) if is_of_topic && names_partition() => {
             "it is a partition: an import begins and finishes for the whole topic"
         }
         Action::CreateWith(..) | Action::Compact if operation.stream.is_default() => {
@@ -60,7 +64,7 @@ pub(super) fn check(operation: &Operation, earlier: &[Operation]) -> Result<(), 
         | Action::Compact
         | Action::Delete
         | Action::Partition { .. }
-            if operation.stream.split().1 > 0 =>
+            if names_partition() =>
         {
             "it is a partition: name the stream without its number, which changes all partitions"
         }

@@ -1,5 +1,9 @@
 //! The part of a draft that refuses to delete what is [still needed](Need), unless the client
 //! accepts the loss.
+//!
+//! A *draft* is the entry that a leader is making for a request. Two things are needed: the jobs
+//! that a queue has not finished, and the keys of a *table*, a topic that is compacted and has no
+//! other way to delete. A trim or a new limit could delete either.
 
 use super::Draft;
 use crate::catalog::Cut;
@@ -57,7 +61,7 @@ impl Draft<'_> {
             .collect()
     }
 
-    /// Checks that such a topic has got no limit. A request that also changes its policy intends
+    /// Checks that such a table has got no limit. A request that also changes its policy intends
     /// the deletions, and passes.
     pub(super) fn check_keys_stay(&self, topic: &Name) -> Result<(), NoEntry> {
         let catalog = self.catalog();

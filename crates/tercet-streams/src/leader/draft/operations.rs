@@ -1,5 +1,9 @@
 //! The part of a draft that chooses the decision for one operation.
 //!
+//! A *draft* is the entry that a leader is making for a request. Each decision checks its operation
+//! against the catalog as of the end of the log, the *tip*, and adds changes or records to the
+//! draft. Its *result* is the number that the client gets, such as an id or a sequence number.
+//!
 //! An operation on a missing stream creates it, or is refused. Any other has one arm in
 //! [`Draft::add_action`].
 
@@ -11,9 +15,11 @@ use crate::{Action, Operation, QueueRefusal, Retention, StreamRefusal, TrimTo};
 pub(super) struct OperationContext<'c> {
     /// The operations of the request before this one.
     pub(super) earlier: &'c [Operation],
+    /// The one after it.
     pub(super) next: Option<&'c Operation>,
     /// The request has created the streams from this id on.
     pub(super) first_new_id: u64,
+    /// Finds where a trim cuts a stream.
     pub(super) find_cut: &'c FindCut<'c>,
 }
 
@@ -107,6 +113,7 @@ impl<'a> Draft<'a> {
             Action::Compact => Ok(self.want_pass(stream, context.find_cut).map(|()| id)?),
 
             // The stream itself.
+            // It exists already. Its creation succeeds again if it asks for the same stream.
             Action::Create(limits) => self.check_same(id, limits, &[]),
             Action::CreateWith(limits, changes) => self.check_same(id, limits, changes),
             Action::Configure(limits) => Ok(self.change_limits(stream, id, limits)),
@@ -114,7 +121,8 @@ impl<'a> Draft<'a> {
             Action::Partition { create: Some(_), .. } => Err(StreamRefusal::Exists),
             Action::Partition { count, create: None } => {
                 let before = context.earlier.last().filter(|before| before.stream == *stream);
-                self.grow(stream, id, *count, before, id >= context.first_new_id)
+                let is_new = id >= context.first_new_id;
+                self.grow(stream, id, *count, before, is_new)
             }
             Action::Delete => {
                 self.delete_topic(stream);

@@ -1,4 +1,9 @@
-//! The part of a draft that appends records.
+//! The part of a draft that appends records. A *draft* is the entry that a leader is making.
+//!
+//! Kafka's batches, lists of records, markers of aborts and imported batches have their own checks,
+//! and all end in [`Draft::append`]. That gives the batch its numbers, and counts it in the *tip*,
+//! the catalog as of the end of the log. Each edit of the tip leaves its inverse in `undo`, in case
+//! the request fails later.
 
 use std::borrow::Cow;
 
@@ -15,7 +20,7 @@ const BEFORE_MAX: &str = "message.timestamp.before.max.ms";
 const DIFFERENCE_MAX: &str = "message.timestamp.difference.max.ms";
 
 impl<'a> Draft<'a> {
-    /// Appends a batch of a Kafka client.
+    /// Appends a batch that a Kafka client has sent as so many bytes.
     pub(super) fn produce(
         &mut self,
         id: u64,
@@ -33,11 +38,13 @@ impl<'a> Draft<'a> {
         // whatever its size.
         let is_kept = catalog.setting(stream, "retention.bytes").is_some();
         let limit = catalog.extent(id).retention.bytes.filter(|_| !is_kept);
+        // With `LogAppendTime`, the records get the leader's time instead of their own.
         let is_stamped = catalog.has_append_time(stream);
         if !is_stamped {
             self.check_times(stream, batch)?;
         }
-        // `values.log` is made of slices of the entries, so `default` has only lists.
+        // The batch is stored as it was sent, unless a record lacks a time, or it is for `default`:
+        // `values.log` is made of slices of the entries, so `default` has only lists of records.
         let mut content = if id != DEFAULT_ID && batch.has_times() {
             BatchContent::Sent(batch, is_stamped)
         } else {
@@ -49,6 +56,7 @@ impl<'a> Draft<'a> {
             }
             BatchContent::List(records.into())
         };
+        // The batch becomes a part of its producer's transaction.
         if let Some(producer) = batch.transaction.as_ref() {
             content = BatchContent::Transactional(
                 self.enlist(id, producer, batch.opens_transaction)?,
@@ -73,6 +81,7 @@ impl<'a> Draft<'a> {
         {
             return Err(StreamRefusal::BatchTooLarge { bytes, limit });
         }
+        // This limit is only for a batch that compression has made smaller.
         if let Some(limit) = limit_of("max.decompressed.message.bytes")
             && batch.largest_bytes > limit
             && batch.plain_bytes > bytes
@@ -107,14 +116,17 @@ impl<'a> Draft<'a> {
     fn time_bound(&self, stream: &Name, side: &'static str) -> Option<(&'static str, u64)> {
         [side, DIFFERENCE_MAX].into_iter().find_map(|setting| {
             let bound_ms: u64 = self.catalog().setting(stream, setting)?.parse().ok()?;
+            // Kafka's greatest number means that there is no bound.
             (bound_ms < i64::MAX.cast_unsigned()).then_some((setting, bound_ms))
         })
     }
 
+    /// Returns whether a batch names the id of its topic, and the name no longer has that id.
     pub(crate) fn is_for_older_topic(&self, batch: &RecordBatch, stream: &Name) -> bool {
         batch.topic_id.is_some_and(|id| self.catalog().id_of(stream.split().0) != Some(id))
     }
 
+    /// Appends records, unless the client expects another next sequence number. Returns the first.
     pub(super) fn append_if(
         &mut self,
         id: u64,
@@ -156,7 +168,8 @@ impl<'a> Draft<'a> {
         if is_compacted && !have_keys() { Err(StreamRefusal::KeyMissing) } else { Ok(()) }
     }
 
-    /// Appends records, unless they take more than `limit` bytes in the log.
+    /// Appends records, unless they take more than `limit` bytes in the log. Returns their first
+    /// sequence number.
     pub(crate) fn append(
         &mut self,
         stream: u64,
@@ -164,6 +177,7 @@ impl<'a> Draft<'a> {
         limit: Option<u64>,
     ) -> Result<u64, StreamRefusal> {
         let Extent { next_seq, total_bytes, greatest_ms, .. } = self.catalog().extent(stream);
+        // The records that a compaction keeps do not get younger by it.
         let log_ms = if let BatchContent::Survivors(survivors) = &content {
             survivors.log_ms
         } else {

@@ -1,4 +1,10 @@
 //! The part of a draft that creates streams and partitions, and changes their limits and settings.
+//!
+//! A *draft* is the entry that a leader is making. [`Draft::change`] adds a change to it, and
+//! applies that to the leader's catalog at once. So a check may follow its change: a refusal takes
+//! all back.
+//!
+//! Each partition is a stream of its own. Partition 0 has the name and the settings of the topic.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -17,7 +23,7 @@ const SETTING_VALUE_BYTES_MAX: usize = 4096;
 
 impl Draft<'_> {
     /// Adds partitions to a stream that exists. `before` is the operation before this one, on that
-    /// stream.
+    /// stream. `is_new` says whether this request has created it.
     pub(super) fn grow(
         &mut self,
         stream: &Name,
@@ -29,7 +35,9 @@ impl Draft<'_> {
         let before = before.map(|operation| &operation.action);
         let creates = matches!(before, Some(Action::Create(_) | Action::CreateWith(..)));
         match (count as usize).cmp(&self.catalog().partitions(stream).len()) {
+            // After a creation or a change of limits, the count may only confirm what is there.
             Ordering::Equal if creates || matches!(before, Some(Action::Configure(_))) => Ok(id),
+            // The request wanted to create a topic that exists with another count.
             _ if creates && !is_new => Err(StreamRefusal::Exists),
             Ordering::Greater => self.partition(stream, id, count),
             Ordering::Equal | Ordering::Less => Err(StreamRefusal::Invalid(
@@ -49,6 +57,7 @@ impl Draft<'_> {
         let retention = self.catalog().extent(id).retention;
         for name in (0..count).skip(present).filter_map(|number| stream.partition(number)) {
             let new = self.create(&name, retention)?;
+            // A new partition joins the import of its topic.
             if self.stream(id).is_importing() {
                 self.change(new, Change::Import(ImportChange::Begin("".into())));
                 self.check_room_of(new)?;
@@ -76,6 +85,7 @@ impl Draft<'_> {
         if !self.receipt.client.is_anonymous() {
             self.change(id, Change::Owner(self.receipt.client.clone()));
         }
+        // A topic notes when it was created, so that a retry can tell it from an earlier one.
         if self.version().has(Feature::Creations) && name.split().1 == 0 {
             self.change(id, Change::CreatedAfter(self.catalog().index));
         }
@@ -116,7 +126,8 @@ impl Draft<'_> {
         if is_same { Ok(id) } else { Err(StreamRefusal::Exists) }
     }
 
-    /// Checks that a stream that is new or has grown fits into the share of its owner.
+    /// Checks that a stream that is new or has grown fits into its owner's share of the catalog.
+    /// Returns its id.
     pub(crate) fn check_room_of(&self, id: u64) -> Result<u64, StreamRefusal> {
         let owner = &self.stream(id).owner;
         let has_room = self.catalog().stream_usage.has_room(owner, 0);
