@@ -1,4 +1,8 @@
-//! The handler of each request, and the memory that its response needs.
+//! Two tables with a row for each request: its handler (`answer`), and the memory that is reserved
+//! for its response before the handler runs (`response_memory`).
+//!
+//! Most handlers give a response. The rows with `return` give a whole `Reply`, which can also end
+//! the connection.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,6 +37,7 @@ impl Client {
                 return self.describe_topic_partitions(names, page).await;
             }
             Request::FindCoordinator(request) => self.find_coordinator(request).await,
+            // Without a transactional id, the producer is only idempotent.
             Request::InitProducerId(request) if request.id.is_empty() => {
                 return self.register_producer().await;
             }
@@ -51,7 +56,8 @@ impl Client {
                 return transactions::reply_with(codes, Response::TxnOffsetCommit);
             }
             Request::EndTxn(by, commits) => {
-                return self.end_transaction(&by, commits, header.version >= 5).await;
+                let raises_epoch = header.version >= 5;
+                return self.end_transaction(&by, commits, raises_epoch).await;
             }
             Request::ListTransactions(filter) => {
                 Response::ListTransactions(self.list_transactions(filter).await)
@@ -90,7 +96,7 @@ impl Client {
                     self.describe_consumer_groups(names, GroupKind::Share, with_operations).await;
                 Response::ShareGroupDescribe(self.topic_ids(), groups)
             }
-            // These are boxed, or the future of each request would be as large.
+            // The futures of these two are large. Without a box, each request would pay for that.
             Request::ShareFetch(request) => {
                 Response::ShareFetch(Box::pin(self.share(request)).await)
             }
@@ -112,9 +118,10 @@ impl Client {
             Request::OffsetCommit(of, offsets) => {
                 Response::OffsetCommit(self.commit(&of, None, offsets).await)
             }
-            Request::OffsetFetch(groups, must_be_stable) => Response::OffsetFetch(
-                self.committed(groups, must_be_stable, header.version >= 10).await,
-            ),
+            Request::OffsetFetch(groups, must_be_stable) => {
+                let has_topic_ids = header.version >= 10;
+                Response::OffsetFetch(self.committed(groups, must_be_stable, has_topic_ids).await)
+            }
             Request::OffsetDelete(group, topics) => {
                 Response::OffsetDelete(self.delete_offsets(&group, topics).await)
             }
@@ -166,11 +173,15 @@ impl Client {
     }
 
     /// Returns the memory of a response whose size follows from the catalog or the groups.
+    ///
+    /// `weigh` applies an estimate to this node's catalog, without a read barrier. An estimate that
+    /// goes through a whole table runs as a `scan`.
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "most responses are as long as their requests"
     )]
     pub(super) async fn response_memory(&self, request: &Request) -> usize {
+        let is_linearizable = false;
         match request {
             Request::Metadata(request) => {
                 let most = request
@@ -186,7 +197,7 @@ impl Client {
             }
             Request::ListConfigResources(_) => {
                 let weigh = |catalog: &_| of_all_topics(catalog) + of_all_groups(catalog);
-                self.node().scan(false, self.deadline(), weigh).await.unwrap_or(0)
+                self.node().scan(is_linearizable, self.deadline(), weigh).await.unwrap_or(0)
             }
             Request::DescribeTopicPartitions(..)
             | Request::DescribeLogDirs(_)
@@ -199,7 +210,7 @@ impl Client {
                 self.weigh(move |catalog| of_settings(catalog, &names)).await
             }
             Request::ListGroups(_) => {
-                self.node().scan(false, self.deadline(), of_all_groups).await.unwrap_or(0)
+                self.node().scan(is_linearizable, self.deadline(), of_all_groups).await.unwrap_or(0)
             }
             Request::DescribeGroups { names, .. }
             | Request::ConsumerGroupDescribe { names, .. }
@@ -209,6 +220,7 @@ impl Client {
                 2 * members + self.weigh(move |catalog| of_protocol_types(catalog, &names)).await
             }
             Request::OffsetFetch(wanted, _) => {
+                // For each group: whether all its offsets are wanted.
                 let mut groups = BTreeMap::new();
                 for (name, topics) in wanted {
                     *groups.entry(name.clone()).or_insert(false) |= topics.is_none();

@@ -1,5 +1,5 @@
 //! Kafka's codes for the errors of reads, and of the requests that any node takes and forwards.
-//! Peers send those in the words of the API. The requests that only a leader takes get a
+//! A peer returns those as an `ApiError`. The requests that only a leader takes get a
 //! [`Failure`](tercet_kafka::Failure) instead.
 
 #![expect(clippy::wildcard_enum_match_arm, reason = "most reasons cannot occur here")]

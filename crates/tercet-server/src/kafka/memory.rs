@@ -1,5 +1,7 @@
 //! Reserves the memory of lists and descriptions before they are built. Their size follows from the
 //! catalog or the groups, so the reservation of the request does not cover them.
+//!
+//! Each `of_…` function estimates the bytes for one kind of response.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,8 +42,8 @@ pub(super) fn of_all_groups(catalog: &Catalog) -> usize {
     bytes
 }
 
-/// The flag says whether all offsets are wanted. Otherwise the request has paid for all but their
-/// metadata.
+/// The flag of a group says whether all its offsets are wanted. Otherwise the request names them,
+/// and its own reservation covers all but their notes.
 pub(super) fn of_offsets(catalog: &Catalog, groups: &BTreeMap<String, bool>) -> usize {
     let mut bytes = 0;
     for (name, &wants_all) in groups {
@@ -81,6 +83,7 @@ impl Client {
         // The catalog may grow while the request waits.
         loop {
             let bytes = own + self.response_memory(request).await;
+            // A reservation grows at once if there is room, and no other request waits for it.
             if bytes <= taken.bytes() || taken.resize_in_turn(bytes) {
                 return Ok(());
             }
@@ -94,6 +97,7 @@ impl Client {
         &self,
         look: impl Fn(&Catalog) -> usize + Send + Sync + 'static,
     ) -> usize {
-        self.node().inspect(false, self.deadline(), look).await.unwrap_or(0)
+        let is_linearizable = false;
+        self.node().inspect(is_linearizable, self.deadline(), look).await.unwrap_or(0)
     }
 }

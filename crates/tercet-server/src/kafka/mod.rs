@@ -6,7 +6,11 @@
 //!  offset                         seq − 1
 //!  a group's offset               a consumer position − 1
 //! ```
-//! A client shares the budget, the places and the rights with those of the client port.
+//! Kafka's clients share the budget of memory, the limit of connections and the rights with the
+//! clients of the other protocols.
+//!
+//! This file has what all handlers use: the `Port` of the node, the `Client` of one connection, and
+//! functions on the lists of partitions in requests. `dispatch.rs` finds the handler of a request.
 
 mod admin;
 mod connection;
@@ -57,10 +61,13 @@ const CHECKED_BYTES_MAX: usize = 512;
 pub(crate) struct Port {
     context: Context,
     options: KafkaOptions,
+    /// Runs the coordinator of groups, and submits the requests of transactions.
     host: Arc<Host<ServerNode>>,
+    /// The latest batches that came out of order. Only a repeated one is reported as such.
     gaps: Gaps,
     share_sessions: Mutex<ShareSessions>,
     started: Instant,
+    /// The nodes that `Metadata` does not call in sync.
     lagging: metadata::in_sync::Lagging,
     /// The room for the partitions that connections keep between two fetches.
     followed: Arc<Semaphore>,
@@ -69,7 +76,8 @@ pub(crate) struct Port {
     read_requests: Budget,
     /// Whether this node keeps up with a leader. Otherwise it takes and keeps no connection.
     is_open: watch::Receiver<bool>,
-    /// The connections from before this index end. See [`transactions::end_old_connections`].
+    /// A connection ends if it was opened before this index of the log, because the log may refuse
+    /// the requests of a transaction on it. See [`transactions::end_old_connections`].
     old_before: watch::Sender<u64>,
 }
 
@@ -128,6 +136,7 @@ struct Client {
     /// Its share of [`Port::read_requests`].
     read_requests: Budget,
     from: IpAddr,
+    /// The id of its connection, and the index of the log at which that was opened.
     connection: ProducerConnection,
     /// Whether it has closed the connection.
     has_closed: watch::Sender<bool>,
@@ -135,6 +144,7 @@ struct Client {
     is_java: bool,
     /// A client that waits for a topic asks again and again, and is logged once.
     lacks_topic: Once,
+    /// What it keeps from one `Fetch` to the next.
     consumer: tokio::sync::Mutex<fetch::Fetcher>,
 }
 
@@ -194,12 +204,14 @@ impl Client {
         &self,
         look: impl Fn(&Catalog) -> T + Send + Sync + 'static,
     ) -> Result<T, ApiError> {
-        self.node().inspect(true, Instant::now() + BARRIER_TIMEOUT, look).await
+        let is_linearizable = true;
+        self.node().inspect(is_linearizable, Instant::now() + BARRIER_TIMEOUT, look).await
     }
 
     /// Waits until this node's streams show all that was committed before this call.
     async fn barrier(&self) -> Result<(), ApiError> {
-        self.node().view(true, Instant::now() + BARRIER_TIMEOUT).await.map(drop)
+        let is_linearizable = true;
+        self.node().view(is_linearizable, Instant::now() + BARRIER_TIMEOUT).await.map(drop)
     }
 
     fn deadline(&self) -> Instant {

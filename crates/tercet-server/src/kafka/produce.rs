@@ -2,6 +2,10 @@
 //!
 //! The batches go to the driver as soon as their request arrives, and only the reply waits for
 //! the commits. The connection's [`Pipeline`] keeps them in order.
+//!
+//! A connection is *broken* after a refusal that the client answers by sending the batch again. No
+//! later batch may overtake that one, so all are refused, and the connection ends. The same happens
+//! after a bad compressed batch, or a request that is too large when it is decompressed.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -53,14 +57,17 @@ pub(super) struct ProducerState {
     in_flight: Arc<Semaphore>,
     /// Whether a batch was refused here for a reason that ends the connection.
     is_broken: bool,
+    /// The names of the topic ids that the connection has used.
     names: TopicNames,
 }
 
 /// What holds for all batches of a request.
 struct ProduceEnvelope {
     transactional_id: String,
+    /// 0 if the client wants no response. Otherwise it is 1, or -1 for "all".
     acks: i16,
     version: i16,
+    /// Which topics the request has named by their ids. The response must do the same.
     naming: Naming,
 }
 
@@ -100,7 +107,8 @@ impl ProducerState {
         }
     }
 
-    /// Hands the batches of a request to the driver. Returns the wait for its reply.
+    /// Hands the batches of a request to the driver. Returns the wait for its reply. `taken` is the
+    /// memory that is reserved for the request.
     pub(super) async fn submit(
         &mut self,
         client: &Arc<Client>,
@@ -205,7 +213,7 @@ impl ProducerState {
         let batch = self.decode(client, stream, bytes, taken, *decoded_bytes).await?;
         *decoded_bytes += batch.records.plain_bytes;
 
-        let least_time_ms = batch.records.times_ms.0;
+        let (least_time_ms, _) = batch.records.times_ms;
         if least_time_ms < NO_TIME {
             let stamps_records = client.stamps_records(stream).await;
             self.is_broken |= stamps_records.is_err();
@@ -271,7 +279,7 @@ impl ProducerState {
             }
             Err(refusal) => {
                 taken.resize_anyway(taken_before);
-                // A bomb costs the time to decompress it, so the connection gets no second one.
+                // A bad batch may have taken long to decompress, so the connection gets no second.
                 self.is_broken = is_compressed;
                 Err(client.logged_for(stream, refusal))
             }
@@ -346,14 +354,18 @@ impl Client {
             return Ok(false);
         }
         let look = |catalog: &Catalog| catalog.setting(stream, "max.message.bytes").is_some();
-        let found = self.node().inspect(true, Instant::now() + BARRIER_TIMEOUT, look).await;
+        let is_linearizable = true;
+        let found =
+            self.node().inspect(is_linearizable, Instant::now() + BARRIER_TIMEOUT, look).await;
         found.map_err(|error| Code::NotLeaderOrFollower.because(error.message))
     }
 
     /// Returns whether a topic gives all records the leader's time, whichever they have.
     async fn stamps_records(&self, stream: &Name) -> Result<bool, Refusal> {
         let look = |catalog: &Catalog| catalog.has_append_time(stream);
-        let found = self.node().inspect(true, Instant::now() + BARRIER_TIMEOUT, look).await;
+        let is_linearizable = true;
+        let found =
+            self.node().inspect(is_linearizable, Instant::now() + BARRIER_TIMEOUT, look).await;
         found.map_err(|error| Code::NotLeaderOrFollower.because(error.message))
     }
 
@@ -407,8 +419,8 @@ impl Client {
 
     /// Gives a producer its id. Clients ask any node for it, so this request is forwarded.
     pub(super) async fn register_producer(&self) -> Reply {
-        // An index of the log would be used again after a recovery, and then one producer could
-        // pass for another.
+        // The id is random. An index of the log would be used again after a recovery, and then one
+        // producer could pass for another. It has 63 bits, because Kafka's ids are signed.
         let id = random_u64() >> 1;
         let what = format_args!("the registration of a producer");
         if rights::allow(self.node(), &self.principal, Right::Append, Scope::Any, what).is_err() {

@@ -12,7 +12,8 @@ use tercet_streams::Action;
 use crate::service::topics::settings::StoredSettings;
 
 /// Their name among the stored settings of a topic. No client can set or see it, because Kafka has
-/// no such setting.
+/// no such setting. The value `3:1,,2` gives partition 0 the brokers 3 and 1, and partition 2 the
+/// broker 2.
 const SETTING: &str = "replica.assignment";
 
 /// The most partitions whose order is kept. More might not fit into a setting.
@@ -39,6 +40,7 @@ impl Assignments {
     ) -> Result<Option<Action>, Refusal> {
         let known: BTreeSet<i32> =
             nodes.brokers.iter().map(|broker| broker.id).chain(nodes.replicas.clone()).collect();
+        // Each broker is known and named once, and all partitions have equally many.
         let is_valid = |chosen: &Vec<i32>| {
             let valid = known.iter().filter(|id| chosen.contains(id)).count();
             valid > 0 && valid == chosen.len() && valid == added[0].len()

@@ -23,6 +23,8 @@ use crate::service::rights;
 /// The name of a node's one log directory. Its path is no business of clients.
 const LOG_DIR: &str = "/tercet";
 
+/// Translates the leader's status into Kafka's description of Raft. The status has no times, so a
+/// member that answers gets the present one.
 fn quorum_of(leader: &v1::StatusResponse) -> Quorum {
     let now_ms = UNIX_EPOCH.elapsed().ok().map(millis);
     let replica = |member: &v1::Member| {
@@ -80,6 +82,7 @@ impl Client {
             let refusal = code.because("each node is a broker: use bootstrap.servers");
             return Response::DescribeCluster(Err(refusal)).into();
         }
+        // A node that no leader confirms ends the connection, so that the client asks another.
         let is_current = self.barrier().await.is_ok();
         let Ok(mut nodes) = self.nodes(is_current).await else { return Reply::HANG_UP };
         nodes.operations = request.with_operations.then(|| self.cluster_operations());
@@ -157,7 +160,8 @@ impl Client {
                 .collect()
         });
         let look = |catalog: &Catalog| Vec::from_iter(catalog.topics());
-        let topics = self.node().scan(false, self.deadline(), look).await;
+        let is_linearizable = false;
+        let topics = self.node().scan(is_linearizable, self.deadline(), look).await;
         let topics = topics.map_err(|error| refusal_of(error).code)?;
         let mut sizes = Vec::new();
         for TopicInfo { name, partitions, .. } in topics {
@@ -204,6 +208,8 @@ impl Client {
         let look = |catalog: &Catalog| {
             catalog.topics().map(|topic| (topic.name.to_string(), topic.partitions.len())).collect()
         };
-        self.node().scan(true, Instant::now() + BARRIER_TIMEOUT, look).await.map_err(refusal_of)
+        let is_linearizable = true;
+        let deadline = Instant::now() + BARRIER_TIMEOUT;
+        self.node().scan(is_linearizable, deadline, look).await.map_err(refusal_of)
     }
 }

@@ -1,4 +1,9 @@
-//! The requests that show and change settings. `settings` has the rules for their values.
+//! The requests that show and change the settings of a *resource*: a topic, a broker or a group.
+//! `service/topics/settings/` has the rules for their values.
+//!
+//! A change is first *planned*: it is checked, and becomes operations on the log. These are
+//! submitted unless the client only validates. The settings of brokers and groups belong to no
+//! topic, so their operations name the stream `default`.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -43,7 +48,8 @@ impl Client {
         resources.retain(|(resource, _)| seen.insert(resource.clone()));
         // A node without a leader can still describe itself.
         let barrier = self.barrier().await.map_err(refusal_of);
-        let nodes = self.nodes(false).await.map_err(refusal_of);
+        let names_leader = false;
+        let nodes = self.nodes(names_leader).await.map_err(refusal_of);
         let mut results = Vec::new();
         for (resource, names) in resources {
             let mut found = match (&nodes, &barrier) {
@@ -74,10 +80,12 @@ impl Client {
         resource: &Resource,
         nodes: &Metadata,
     ) -> Result<Vec<Setting>, Refusal> {
+        // The caller has waited for the read barrier already.
+        let is_linearizable = false;
         let find = async |name: Name| {
-            let found = self
-                .node()
-                .inspect(false, self.deadline(), move |catalog| catalog.topic(name.as_str()));
+            let found = self.node().inspect(is_linearizable, self.deadline(), move |catalog| {
+                catalog.topic(name.as_str())
+            });
             found.await.map_err(refusal_of)
         };
         match resource.kind {
@@ -132,7 +140,8 @@ impl Client {
         self.allow(Right::Read, Scope::Any).map_err(|why| why.code)?;
         let rights = rights_of(&self.principal);
         let look = move |catalog: &Catalog| {
-            // The catalog does not say what the members of a group read.
+            // The catalog does not say what the members of a group read. So a group with members is
+            // listed only for a client that may read all topics, which is the prefix "".
             let is_listed = |group: GroupInfo| {
                 !group.settings.is_empty()
                     && SettingsReach::of(&group.settings).meets(&rights.prefixes)
@@ -153,9 +162,11 @@ impl Client {
             }
             found
         };
-        let found = self.node().scan(true, self.deadline(), look).await;
+        let is_linearizable = true;
+        let found = self.node().scan(is_linearizable, self.deadline(), look).await;
         let found = found.map_err(|_| Code::RequestTimedOut)?;
-        let nodes = self.nodes(true).await.map_err(|_| Code::RequestTimedOut)?;
+        let leaves_out_down = true;
+        let nodes = self.nodes(leaves_out_down).await.map_err(|_| Code::RequestTimedOut)?;
         let brokers = nodes
             .brokers
             .iter()

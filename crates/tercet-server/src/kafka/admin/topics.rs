@@ -1,4 +1,8 @@
 //! Creates, grows, trims and deletes topics. Any node takes these requests, as on the client port.
+//!
+//! Each handler checks its request as Kafka would, against the topic as it is committed. It then
+//! submits operations through `change`, which forwards them if another node leads. The right for
+//! a topic is checked on its partition 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -67,6 +71,7 @@ fn check_count(count: impl TryInto<u32>) -> Result<u32, Refusal> {
 /// Returns the number of partitions of a new topic, unless it leaves that to the node.
 fn count_of(topic: &NewTopic, nodes: &Metadata) -> Result<Option<u32>, Refusal> {
     let NewTopic { partitions, replicas, assignments, .. } = topic;
+    // In the request, -1 stands for a number that the client does not choose.
     let voters = nodes.replicas.len();
     if assignments.is_empty() {
         let is_possible =
@@ -136,7 +141,8 @@ impl Client {
         let name = name.clone();
         let topic =
             self.inspect(move |catalog| catalog.topic(name.as_str())).await.map_err(refusal_of)?;
-        let nodes = self.nodes(false).await.map_err(refusal_of)?;
+        let names_leader = false;
+        let nodes = self.nodes(names_leader).await.map_err(refusal_of)?;
         Ok(TopicAndNodes { topic, nodes })
     }
 
@@ -193,7 +199,9 @@ impl Client {
             return Err(exists());
         }
         let facts = self.facts(&nodes);
-        let plan = facts.plan(&topic.configs, Default::default(), &StoredSettings::new(), false)?;
+        let replaces = false;
+        let plan =
+            facts.plan(&topic.configs, Default::default(), &StoredSettings::new(), replaces)?;
         let count = count_of(topic, &nodes)?.unwrap_or(self.port.options.partitions);
         self.warn_of(&name, facts, &plan);
         let assigned = BTreeMap::from_iter(topic.assignments.clone());
@@ -290,7 +298,7 @@ impl Client {
                 let id = self.topic_ids().stream_id(topic.id).ok_or_else(no_such_id)?;
                 let found = self.inspect(move |catalog| catalog.topic_with_id(id)).await;
                 let name = found.map_err(refusal_of)?.ok_or_else(no_such_id)?.name;
-                // The usual message would tell the name.
+                // The usual message has the topic's name, which this client may not learn.
                 let why = "deleting this topic needs the right to operate it: use another token";
                 let allowed = self.context.allow(Right::Operate, &name);
                 allowed.map_err(|_| Code::TopicAuthorizationFailed.because(why))?;
@@ -332,7 +340,8 @@ impl Client {
     async fn trim(&self, stream: Name, offset: i64, deadline: Instant) -> Result<u64, Refusal> {
         check_time(deadline)?;
         let name = stream.clone();
-        let found = self.node().inspect(true, deadline, move |catalog| {
+        let is_linearizable = true;
+        let found = self.node().inspect(is_linearizable, deadline, move |catalog| {
             let topic = catalog.id_of(name.as_str()).and_then(|_| catalog.topic(name.split().0))?;
             let has_queue = catalog.has_queue_for(topic.name.as_str());
             Some((only_compacts(topic.retention, &topic.settings), has_queue))
@@ -346,11 +355,13 @@ impl Client {
             ))));
         }
         let to = match offset {
+            // This stands for all records.
             -1 => TrimTo::Keep(0),
             0.. => TrimTo::Before(offset.cast_unsigned() + 1),
             _ => return Err(Code::OffsetOutOfRange.because("an offset is not negative")),
         };
-        // As in Kafka, this overtakes the share groups that Kafka's clients have created.
+        // As in Kafka, this deletes unfinished jobs of the share groups that Kafka's clients have
+        // created. Only a queue that was created for the topic protects its jobs.
         let trim =
             Operation { accepts_loss: !has_queue, ..Operation::new(stream, Action::Trim(to)) };
         Ok(self.change(vec![trim], deadline).await? - 1)

@@ -1,5 +1,8 @@
-//! The frames of a connection: a length of four bytes, and so many bytes. They are counted in the
-//! budget, and a client that stalls within one is noticed.
+//! The frames of a connection: a length of four bytes, and so many bytes. Their memory is
+//! reserved in the node's budget.
+//!
+//! While a read or a write waits within a frame, it holds a `PeerWait`. By that, the node notices a
+//! client that stalls and keeps the memory.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -57,7 +60,8 @@ pub(in crate::kafka) fn split(
 }
 
 impl RequestReader {
-    /// Returns the next frame. A large request that reads records counts in `of_reads`.
+    /// Returns the next frame. A large request that reads records counts in the separate budget
+    /// `of_reads`, because it keeps its memory while it waits for that of the records.
     ///
     /// # Errors
     /// `InvalidData` with a sentence if it is longer than `bytes_max`; another kind at the end.
@@ -72,6 +76,7 @@ impl RequestReader {
         }
         let mut frame = Vec::new();
         self.fill(&mut frame, length.min(FIRST_BYTES)).await?;
+        // A request begins with the number of its kind.
         let is = |api: Api| frame.starts_with(&(api as i16).to_be_bytes());
         let bytes = if is(Api::Produce) { length } else { length * DECODED_WEIGHT };
         let is_large_read = bytes > SMALL_BYTES && (is(Api::Fetch) || is(Api::ListOffsets));
@@ -105,6 +110,7 @@ impl RequestReader {
 
 /// Returns the error for a frame that is too long. Its length may be the start of another protocol.
 fn too_long(length: usize, bytes_max: usize) -> io::Error {
+    // These are the four bytes that were taken for a length.
     let why = match Protocol::of(&(length as u64).to_be_bytes()[4..]) {
         Some(other) => other.instead_of(Protocol::Kafka),
         None if bytes_max == LOGIN_BYTES_MAX => format!(

@@ -41,8 +41,9 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
-    /// Completes when the client of a new connection should make another. Behind a shared address,
-    /// that is its only way to the leader.
+    /// Completes when a connection should end because this node does not lead. That holds only
+    /// behind a shared address: a proxy that passes each new connection to the leader. A client
+    /// there has no other way to the leader.
     pub(super) async fn outdated(&self) {
         if !self.port.options.is_shared(self.listener.as_deref()) {
             return std::future::pending().await;
@@ -68,7 +69,9 @@ struct Listener {
     endpoint: Endpoint,
     address: SocketAddr,
     socket: ListeningSocket,
+    /// Whether the socket should be open, as `watch_node` decides.
     is_open: watch::Receiver<bool>,
+    /// Whether the present failure to open it again was logged.
     has_warned: bool,
 }
 

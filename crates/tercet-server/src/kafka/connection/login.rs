@@ -1,7 +1,8 @@
 //! The start of a connection: the versions, and a login by SASL PLAIN with a token as the password.
 //!
-//! A connection may have its proof from TLS, or need none. So its client is admitted at once if
-//! possible, and again after each login. A refusal counts at the first request that needs a proof.
+//! A *proof* says who the client is: a token, or a certificate. A connection may have it from TLS,
+//! or need none. So its client is admitted at once if possible, and again after each login. If that
+//! fails, the connection ends only at the first request that needs a proof.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -45,6 +46,7 @@ pub(super) async fn log_in(
             output.send(endpoint.port.versions(cluster).encode_in_pieces(&header)).await?;
             continue;
         }
+        // Any other request but a handshake needs a proof, and ends this phase.
         let Request::SaslHandshake(mechanism) = request else {
             let mut client = client.map_err(|error| invalid(error.message))?;
             client.is_java = is_java;
@@ -54,6 +56,7 @@ pub(super) async fn log_in(
         };
         drop(taken);
         let refusal = match &client {
+            // `Proof::Plain` means a connection without TLS, and not the mechanism PLAIN.
             // The client must not send its token without TLS.
             Err(error) if matches!(arrival.proof, Proof::Plain) => Some(error.message.as_str()),
             _ if mechanism != "PLAIN" => Some("the only SASL mechanism is PLAIN"),
@@ -84,8 +87,8 @@ fn admit(endpoint: &Endpoint, arrival: &Arrival) -> Result<Client, ApiError> {
     arrival.connection.assign(&principal.name)?;
     let principal = Arc::new(principal);
     let context = port.context.for_principal(Arc::clone(&principal));
-    // A client sends no request for a transaction before this, because it waits for the versions or
-    // its login.
+    // The log compares this index with that of a producer's last request, to recognise a delayed
+    // one. No request for a transaction is older: a client first waits for the versions or a login.
     let opened_at = context.node.catalog_index.load(Ordering::Relaxed);
     Ok(Client {
         read_requests: port.read_requests.share_of(&principal.name),

@@ -1,5 +1,9 @@
-//! One connection: the login, and then requests that are answered in order.
+//! One connection: the login, and then requests that are answered in order. Two loops run side by
+//! side, with a queue between them:
 //!
+//! ```text
+//!  socket ─► take_requests ─► queue of replies to await ─► send_responses ─► socket
+//! ```
 //! Batches are submitted as they arrive, so that a producer need not wait for each commit. All
 //! other requests are carried out when their turn to be answered has come.
 //!
@@ -68,6 +72,8 @@ pub(crate) async fn serve(endpoint: Endpoint, socket: Box<dyn Socket>, mut arriv
     let port = &endpoint.port;
     let (mut input, mut output) = frames::split(socket, &arrival.connection);
     let served = async {
+        // Behind a proxy that follows the leader, this completes if this node does not lead. The
+        // client then connects anew, and reaches the leader.
         let mut outdated = std::pin::pin!(endpoint.outdated());
         let LoggedIn { client, first } = tokio::select! {
             biased;
@@ -75,20 +81,24 @@ pub(crate) async fn serve(endpoint: Endpoint, socket: Box<dyn Socket>, mut arriv
             admitted = log_in(&endpoint, &mut arrival, &mut input, &mut output) => admitted?,
         };
         let (queue, queued) = mpsc::channel(QUEUE_MAX);
-        let closes = client.has_closed.clone();
+        let announce_close = client.has_closed.clone();
         let has_closed = client.has_closed.subscribe();
         let taking = async {
             let ended = take_requests(client, first, &mut input, queue, outdated).await;
-            closes.send_replace(true);
-            // The queued requests get this long to be carried out.
+            announce_close.send_replace(true);
+            // The end of this future ends the connection. So it gives the queued requests the time
+            // of one request. `send_responses` usually ends sooner, when the queue is empty.
             tokio::time::sleep_until(port.context.deadline(None).into()).await;
             ended
         };
+        // The first of these that completes ends the connection.
         tokio::select! {
             biased;
+            // The client's token or certificate is no longer accepted.
             refused = port.context.node.guard.clone().until_refused(arrival.proof.clone()) => {
                 Err(invalid(refused.message))
             }
+            // This node does not keep up with a leader, and turns its clients away.
             () = port.closed() => Ok(()),
             ended = send_responses(&mut output, queued, has_closed) => ended,
             ended = taking => ended,
@@ -148,6 +158,8 @@ async fn take_requests(
 ) -> io::Result<()> {
     let mut producer = ProducerState::new();
     let mut next = io::Result::Ok(first);
+    // A new leader publishes the index of the last request of any transaction. The log may refuse
+    // such requests on a connection that was opened before that index, so that one ends.
     let mut old_before = client.port.old_before.subscribe();
     let opened_at = client.connection.opened_at;
     let mut is_old = std::pin::pin!(old_before.wait_for(|index| opened_at < *index).map(drop));
@@ -162,11 +174,12 @@ async fn take_requests(
             Err(error) => return Err(error),
         };
         let queued = begin_request(&client, &mut producer, arrived).await;
-        // The results of batches are counted without a wait, so a client that reads none could pile
-        // them up.
+        // The answers to batches take their memory without waiting for it, so a client that reads
+        // none could pile them up. While memory is short, its queue must become empty first.
         let must_drain = queued.header.api == Api::Produce && client.node().budget.is_exceeded();
         place.send(Some(queued));
         if must_drain {
+            // All places are free only when the queue is empty.
             drop(queue.reserve_many(QUEUE_MAX).await);
         }
         let arrived = tokio::select! {
@@ -253,6 +266,7 @@ async fn send_responses(
 ) -> io::Result<()> {
     // Responses have no gaps: once `sent` is an error, no further one is written.
     let mut sent = Ok(());
+    // After a reply that ends the connection: the time until which further requests are taken.
     let mut closes_at = None;
     while let Some(QueuedRequest { header, reply }) = next_in_turn(&mut queued, closes_at).await {
         let Some(done) = carry_out(header.api, reply, &mut has_closed).await else {

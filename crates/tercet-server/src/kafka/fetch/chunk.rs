@@ -1,5 +1,8 @@
-//! Pages of records in Kafka's encoding. Large stored batches stay in the buffers into which they
-//! were read.
+//! A *chunk* is a page of records in Kafka's encoding, ready for the response to a `Fetch`. A page
+//! is what one read gets of one stream.
+//!
+//! A chunk is a list of pieces, so that large stored batches need no copy: they stay in the buffers
+//! into which they were read.
 
 use std::sync::Arc;
 
@@ -12,13 +15,17 @@ use crate::budget::Reservation;
 use crate::command::{Page, Range};
 use crate::service::{Encoded, Mode, NodeHandle, PageFormat, read_many};
 
+/// The encoding of the pages that the consumers at the end of a stream share.
 pub(super) const FORMAT: PageFormat = PageFormat { name: "Kafka", encode };
 
-/// Returns a marker if the page ends with aborted records. Otherwise the consumer would ask for
-/// them again and again.
+/// Returns a marker if the page ends with aborted records, which the read has skipped. A marker is
+/// a batch that moves a consumer on, and shows nothing. Without it, the consumer would ask for
+/// those records again and again.
 fn marker_of(page: &Page) -> Vec<u8> {
     let mut marker = Vec::new();
-    if (page.last_seq() + 2..=page.aborted_seq).contains(&page.resume_seq) {
+    let skips_numbers = page.resume_seq > page.last_seq() + 1;
+    // Only numbers before `aborted_seq` belong to aborted transactions, or to an import's gaps.
+    if skips_numbers && page.resume_seq <= page.aborted_seq {
         encode_marker(&mut marker, page.resume_seq - 1);
     }
     marker
@@ -31,8 +38,8 @@ fn encode(page: Page) -> Vec<u8> {
     batches
 }
 
-/// The [`Encoder`](tercet_replica::RecordEncoder) of reads. It leaves large stored batches as they
-/// are.
+/// The [`Encoder`](tercet_replica::RecordEncoder) of reads. It returns `None` for a page that has
+/// only stored batches, if they are large on average. They are then sent as they are.
 pub(super) fn encode_unless_large(
     records: &[StreamRecord],
     batches: &[StoredBatch],
@@ -55,7 +62,9 @@ pub(super) struct Chunk {
     pub(in crate::kafka) bytes: usize,
     /// The number of its records. A batch that was not decoded counts as one.
     pub(in crate::kafka) count: u64,
+    /// The sequence number at which the next read begins.
     pub(super) resume_seq: u64,
+    /// The ends of its stream at the time of the read.
     pub(super) ends: Ends,
     /// The memory of all chunks that were read with it. They may share buffers.
     pub(in crate::kafka) taken: Arc<Reservation>,
@@ -105,6 +114,7 @@ impl From<Encoded> for Chunk {
         let resume_seq = page.resume_seq;
         let ends = page.ends;
         let taken = Arc::new(page.taken.expect("a shared page has its memory"));
-        Self { bytes: body.len(), pieces: vec![body], count: size.0, resume_seq, ends, taken }
+        let (count, _) = size;
+        Self { bytes: body.len(), pieces: vec![body], count, resume_seq, ends, taken }
     }
 }

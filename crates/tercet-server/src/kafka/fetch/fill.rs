@@ -1,9 +1,19 @@
-//! Fills the response to a `Fetch`, within limits that count bytes on the wire.
+//! Fills the response to a `Fetch`, within limits that count bytes on the wire: one for the whole
+//! response, and one for each partition.
 //!
-//! The records were read ahead, or are pages that followers share, or come from one read for all
-//! partitions. A read only estimates their encoded size, so a page may be too long, and is then
-//! cut. Only the first record of the response may exceed the limits, with its batch if that is
-//! compressed. Otherwise its consumer could never pass it.
+//! A *page* is what one read gets of one partition, and a *chunk* is a page in Kafka's encoding. A
+//! *part* is what one partition adds to the response. `Filling::fill` takes chunks from three
+//! sources, in this order:
+//! 1. those that were read ahead after the connection's last response;
+//! 2. those that all consumers at the end of a stream share;
+//! 3. new reads, each for many partitions at once.
+//!
+//! A read only estimates the encoded size, so a chunk may be too long, and is then cut. Only the
+//! first record of the response may exceed the limits, with its batch if that is compressed.
+//! Otherwise its consumer could never pass it. That record is *oversized*.
+//!
+//! Partitions take turns while room is short: those that were *served* go last in the next
+//! response.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,6 +34,7 @@ pub(super) const READ_BYTES_MAX: usize = 4 << 20;
 /// The same for records, because empty ones take memory, too. A batch that is not decoded counts as
 /// one.
 const RECORDS_MAX: u64 = 1 << 16;
+/// The size of a batch with one empty record. Less room is of no use.
 const BATCH_BYTES_MIN: usize = BATCH_HEAD_BYTES + RECORD_BYTES_MIN;
 /// The most partitions of one read. The driver handles them in one piece.
 pub(in crate::kafka) const PARTITIONS_MAX: usize = 256;
@@ -38,7 +49,9 @@ const READ_TIME: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct FetchPartition {
     pub(in crate::kafka) source: ReadSource,
+    /// The id of its stream, and the ends as they were last seen.
     pub(super) bounds: StreamBounds,
+    /// The batches that the consumer gets as they are stored.
     pub(super) undecoded: Undecoded,
     pub(in crate::kafka) isolation: Isolation,
     /// Subscribers share the pages that are read.
@@ -46,11 +59,12 @@ pub(super) struct FetchPartition {
 }
 
 impl FetchPartition {
-    /// Returns the number at which it ends for the consumer.
+    /// Returns the sequence number after the last record that the consumer may see.
     pub(super) const fn end_seq(&self) -> u64 {
         self.bounds.ends.visible(self.isolation).end
     }
 
+    /// Returns the read for these records. It asks for one at least, which may be oversized.
     pub(super) fn range(&self, WantedRecords { seq, bytes_max }: WantedRecords) -> Range {
         let bytes_max = bytes_max.saturating_sub(BATCH_HEAD_BYTES).clamp(1, READ_BYTES_MAX) as u64;
         Range {
@@ -70,17 +84,21 @@ impl FetchPartition {
 /// The records that are wanted of a partition.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WantedRecords {
+    /// The sequence number of the first one.
     pub(in crate::kafka) seq: u64,
     pub(in crate::kafka) bytes_max: usize,
 }
 
-/// The records that a partition adds to a response.
+/// A part: the records that a partition adds to a response.
 #[derive(Debug)]
 pub(super) struct ResponseShare {
     /// The place of the partition in its request.
     pub(in crate::kafka) at: usize,
+    /// The encoded records.
     pub(in crate::kafka) pieces: Vec<Bytes>,
+    /// The size of `pieces`.
     pub(in crate::kafka) bytes: usize,
+    /// The limit that the request sets for this partition.
     bytes_max: usize,
     /// The number of pages that they come from.
     pub(super) pages: usize,
@@ -92,6 +110,7 @@ pub(super) struct ResponseShare {
     pub(super) is_cut: bool,
     /// Whether it is not read any further.
     is_closed: bool,
+    /// The failure of its read, if it has got no records.
     pub(in crate::kafka) error: Option<Box<ApiError>>,
 }
 
@@ -138,8 +157,11 @@ pub(super) struct Filling {
     pub(super) is_full: bool,
     /// The partitions that had their turn, by the ids of their streams.
     pub(in crate::kafka) served: Vec<u64>,
+    /// The limit that the request sets for all records.
     bytes_max: usize,
+    /// The size for which the client waits.
     bytes_min: usize,
+    /// The number of its records, as `RECORDS_MAX` counts them.
     records: u64,
     /// The size of all pages, with what was cut off.
     read_bytes: usize,
@@ -188,6 +210,7 @@ impl Filling {
         self.add_read_ahead(ahead, fills).await;
         if self.bytes < LARGE_BYTES.max(self.bytes_min) {
             let backlog = fills.iter().map(PartitionFill::backlog).fold(0, u64::saturating_add);
+            // Pages are shared only near the ends of the streams.
             if backlog <= PAGE_RECORDS {
                 self.add_shared(node, fills).await;
             }
@@ -224,8 +247,8 @@ impl Filling {
                 self.add(part, page.map(Chunk::from));
                 part.is_closed |= part.resume_seq == seq;
             }
-            // The first partition must come first, or a record above the limits would never be
-            // sent.
+            // While the response is empty, the next partition must not overtake this one. Its
+            // record may be oversized, and can then only be sent as the first.
             if self.bytes == 0 {
                 return;
             }
@@ -234,7 +257,7 @@ impl Filling {
 
     /// Reads many partitions at once, again and again, until the response is worth sending.
     ///
-    /// The loop ends, because each round advances or closes the first part that it reads.
+    /// The loop ends, because each read advances its first part, or else that part is closed.
     async fn read(&mut self, node: &NodeHandle, fills: &mut [PartitionFill<'_>]) {
         let begun = Instant::now();
         loop {
@@ -261,7 +284,8 @@ impl Filling {
         }
     }
 
-    /// Chooses the parts of the next read. One gets a second page only below `bytes_min`.
+    /// Chooses the parts of the next read. A part gets a second page only while the response is
+    /// smaller than `bytes_min`.
     fn next_read<'a>(&self, fills: &'a mut [PartitionFill<'_>]) -> NextRead<'a> {
         let mut next = NextRead { ranges: Vec::new(), parts: Vec::new() };
         for PartitionFill { partition, part } in fills {
@@ -269,7 +293,7 @@ impl Filling {
                 continue;
             }
             let Some(range) = self.next_range(partition, part) else { continue };
-            // Below this limit, only the record that may exceed it could be sent.
+            // Only an oversized record gets past so small a limit, and it must be the first.
             if part.bytes_max < BATCH_BYTES_MIN && !next.parts.is_empty() {
                 continue;
             }
@@ -286,17 +310,19 @@ impl Filling {
         self.bytes_max.saturating_sub(self.bytes)
     }
 
-    /// Only the first page waits for memory: the others would hold it meanwhile.
+    /// Returns how to read. Only the first read may wait for memory, because a later one would hold
+    /// that of the earlier ones meanwhile. With `is_ahead`, a read fails instead of waiting.
     const fn mode(&self) -> Mode {
         Mode { is_linearizable: false, is_ahead: !self.taken.is_empty(), deadline: self.deadline }
     }
 
-    /// A client expects the oversized record before all others.
+    /// Returns whether a part must stay empty. A client expects the oversized record before all
+    /// others, and the response has the order of the request.
     fn precedes_oversized(&self, part: &ResponseShare) -> bool {
         self.oversized_at.is_some_and(|oversized| part.at < oversized)
     }
 
-    /// Returns the next page of a part, if there may be room for one.
+    /// Returns the read for the next page of a part, if there may be room for one.
     fn next_range(&self, partition: &FetchPartition, part: &mut ResponseShare) -> Option<Range> {
         if self.is_full
             || part.is_closed
@@ -330,7 +356,8 @@ impl Filling {
         self.is_full |= self.read_bytes >= READ_BYTES_MAX || chunk.bytes >= self.room();
         let room = part.bytes_max.saturating_sub(part.bytes).min(self.room());
         part.is_cut = chunk.bytes > room;
-        let chunk = if part.is_cut { chunk.cut(room, self.bytes == 0) } else { Some(chunk) };
+        let keeps_first_record = self.bytes == 0;
+        let chunk = if part.is_cut { chunk.cut(room, keeps_first_record) } else { Some(chunk) };
         if let Some(chunk) = chunk
             && !self.precedes_oversized(part)
         {
@@ -346,6 +373,7 @@ impl Filling {
         self.bytes += chunk.bytes;
         self.records += chunk.count.min(chunk.resume_seq - part.resume_seq);
         self.is_full |= self.records >= RECORDS_MAX;
+        // The chunks of one read share a reservation, which is kept once.
         if self.taken.last().is_none_or(|last| !Arc::ptr_eq(last, &chunk.taken)) {
             self.taken.push(chunk.taken);
         }
@@ -354,7 +382,8 @@ impl Filling {
         part.resume_seq = chunk.resume_seq;
         part.ends = part.ends.later(chunk.ends);
         part.pieces.extend(chunk.pieces);
-        // A page without records has taken long: it has skipped the most that one may.
+        // A page without records has skipped as many aborted ones as one read may. That has taken
+        // long, so this partition is read no further.
         part.is_closed = chunk.count == 0;
     }
 
@@ -362,6 +391,7 @@ impl Filling {
     /// response counts in the budget.
     fn release_large_buffers(&self, fills: &mut [PartitionFill<'_>]) {
         let held: usize = self.taken.iter().map(|taken| taken.bytes()).sum();
+        // The copy is worth it if it frees over half of the memory, and more than a trifle.
         if held > 2 * self.bytes + LARGE_BYTES / 4 {
             for PartitionFill { part, .. } in fills {
                 part.pieces = vec![part.pieces.concat().into()];
@@ -372,15 +402,15 @@ impl Filling {
     /// Returns the stream ids of the partitions that go behind the others in the next response.
     fn turns_used(&self, fills: &[PartitionFill<'_>]) -> Vec<u64> {
         let mut served = Vec::from_iter(fills.iter().filter(|fill| fill.part.bytes > 0));
-        // The partition that has only got the rest of the room keeps its turn.
+        // The last one keeps its place if the response was full before its own limit was reached.
         let room = self.bytes_max.min(READ_BYTES_MAX).saturating_sub(self.bytes);
         if served.len() > 1 {
             served
                 .pop_if(|last| last.backlog() > 0 && last.part.bytes + room < last.part.bytes_max);
         }
-        // So do those that have reached their ends, or their next records would wait for all
-        // backlogs. The first partition with a backlog must have had its turn, so that they cannot
-        // starve it.
+        // Partitions that have reached their ends keep their places, too. Otherwise their next
+        // records would wait behind all backlogs. But they could starve a backlog, so this holds
+        // only if the first partition with a backlog was served.
         if let Some(first) = fills.iter().find(|fill| fill.backlog() > 0)
             && served.iter().any(|fill| fill.part.at == first.part.at)
         {

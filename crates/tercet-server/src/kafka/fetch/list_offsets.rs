@@ -1,4 +1,7 @@
 //! Answers `ListOffsets`. A consumer jumps to these offsets, so they come after a read barrier.
+//!
+//! A request seeks one place in each partition: its beginning, its end, or a record by its time.
+//! Each seek is a tiny read. An offset is a sequence number less 1.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -54,6 +57,7 @@ impl Client {
         isolation: Isolation,
         mode: Mode,
     ) -> Result<FoundOffset, Refusal> {
+        // With a limit of 0 records, a read only finds the sequence number at which it would begin.
         let read = |start, limit| {
             let source = ReadSource { name: name.clone(), id: None };
             let cursor = Cursor::new(self.node().clone(), source, start).with_isolation(isolation);
@@ -88,7 +92,7 @@ async fn latest<F: Future<Output = Result<Option<Timed>, ApiError>>>(
     record_at: impl Fn(Start) -> F,
 ) -> Result<Option<Timed>, ApiError> {
     let known = match record_at(Start::Last(1)).await? {
-        // The last number may be that of a marker.
+        // The last number may be that of a transaction's marker, and no record. Then any will do.
         None => record_at(Start::Since(0)).await?,
         last => last,
     };

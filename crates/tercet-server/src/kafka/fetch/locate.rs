@@ -1,5 +1,5 @@
-//! Finds the partitions of a `Fetch`. A connection keeps those of its last request, so only new
-//! ones cost a search.
+//! Finds the partitions of a `Fetch`. A connection *follows* those of its last request: it keeps
+//! them, and the driver sends it their new ends. So only other partitions cost a search.
 //!
 //! The leader shows a partition with all that it has acknowledged. It may be deposed without
 //! knowing it, though, and a consumer that gets `OFFSET_OUT_OF_RANGE` jumps to the end. So such an
@@ -41,6 +41,7 @@ type KeptPartitions = Vec<Option<Box<FetchPartition>>>;
 /// A partition of a request.
 pub(super) struct WantedPartition {
     pub(in crate::kafka) partition: Box<FetchPartition>,
+    /// Where the request begins to read, and its limit for this partition.
     pub(super) span: WantedRecords,
     /// The rest of `span` that the wait for `min_bytes` has not counted; `None` if nothing more
     /// fits.
@@ -57,6 +58,7 @@ pub(super) struct Followed {
     topics: BTreeMap<TopicRef, KeptPartitions>,
     /// See [`PartitionsQuery::wake`].
     pub(super) wake: Arc<Notify>,
+    /// Its share of `FOLLOWED_MAX`.
     permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -149,6 +151,7 @@ impl WantedPartition {
         if !partition.refresh() {
             return Err(no_such_partition());
         }
+        // A sequence number is the offset plus 1. No record has 0, so a negative offset is refused.
         let seq = u64::try_from(offset).map_or(0, |offset| offset + 1);
         let ends = partition.bounds.ends;
         if !(ends.first_seq()..=ends.next_seq()).contains(&seq) {
@@ -160,7 +163,8 @@ impl WantedPartition {
 }
 
 impl Client {
-    /// Finds the partitions, and makes the client their follower.
+    /// Finds the partitions, and begins to follow them. If a refusal is doubtful, it looks again
+    /// after a read barrier.
     pub(super) async fn locate(
         &self,
         request: &Fetch,
@@ -195,6 +199,7 @@ impl Client {
                 Ok(_) => Ok(None),
                 Err(refusal) => Err(refusal.clone()),
             };
+            // The driver's answer has only the partitions that were not known, in their order.
             let mut next_at = 0;
             for (&(number, (offset, bytes_max)), known) in partitions.iter().zip(known) {
                 let partition = match known {

@@ -3,6 +3,10 @@
 //!
 //! `locate.rs` finds them, `order.rs` says which go first, and `fill.rs` reads them within the
 //! limits. After a large response, `read_ahead.rs` begins to read the next one.
+//!
+//! A *span* is what is wanted of one partition: a first sequence number, and a limit in bytes. A
+//! *part* is what that partition adds to the response. A *draft* is a response that was read, and
+//! may be sent or dropped.
 
 mod chunk;
 mod fill;
@@ -40,11 +44,15 @@ const VERSION_WITH_ZSTD: i16 = 10;
 /// The state that a connection keeps from one `Fetch` to the next.
 #[derive(Default, Debug)]
 pub(super) struct Fetcher {
+    /// Kafka's fetch session, in which a request names only the partitions that have changed.
     session: Option<FetchSession>,
+    /// The partitions that it has fetched so far.
     fetched: FetchedStreams,
-    /// The following fields hold only for requests of this form.
+    /// How the last request wanted its records. The following fields are reset when that changes.
     form: Option<Form>,
+    /// The partitions of the last request, which need not be looked up again.
     followed: Followed,
+    /// The partitions that go first while responses lack room for all.
     turns: PartitionOrder,
     ahead: ReadAhead,
 }
@@ -154,10 +162,16 @@ impl Client {
         Ok((id, answers))
     }
 
-    /// Waits until the response is due. Returns it if the first records were enough.
+    /// Waits until the partitions have `bytes_min` of records, or the time is up. Returns the
+    /// response if the first draft ends the wait. After `None`, the caller reads the response.
     ///
-    /// Records are read to learn their size, and dropped, so the wait holds no memory. Each is
-    /// counted once.
+    /// Only a read shows the size of records. So each draft reads those that are not counted yet,
+    /// counts them, and is dropped: the wait holds no memory. With a `bytes_min` of 1000:
+    ///
+    /// ```text
+    ///  draft 1    records 5 to 7, 600 bytes    400 are lacking: wait for further records
+    ///  draft 2    records 8 to 9, 500 bytes    none are lacking: the caller reads 5 to 9
+    /// ```
     async fn await_records(
         &self,
         request: &Fetch,
@@ -166,7 +180,8 @@ impl Client {
         located: &mut Located,
     ) -> Option<DraftResponse> {
         let until = Instant::now() + request.wait.min(WAIT_MAX);
-        // What is missing of `bytes_min` after the records before each partition's `uncounted`.
+        // `bytes_min` less the bytes that are counted. Each partition's `uncounted` has the rest of
+        // its span.
         let mut lacking = request.bytes_min;
         if lacking == 0
             || located.iter().all(Result::is_err)
@@ -174,12 +189,14 @@ impl Client {
         {
             return None;
         }
-        let mut is_first = true;
+        let mut is_first_draft = true;
         while Instant::now() < until {
             if !located.iter().flatten().any(WantedPartition::has_uncounted) {
+                // The driver wakes this when a partition changes, or this node stops leading.
                 let _ =
                     tokio::time::timeout_at(until.into(), consumer.followed.wake.notified()).await;
                 if !refresh_all(located) || !self.leads() {
+                    // A partition is deleted, or the node is deposed. This gets the refusals.
                     *located = self.locate(request, form, &mut consumer.followed).await;
                     break;
                 }
@@ -189,7 +206,7 @@ impl Client {
                 .fill(lacking, request.bytes_max, consumer, located, |wanted| wanted.uncounted)
                 .await;
             let has_failed = draft.parts.iter().any(|part| part.error.is_some());
-            let is_enough = is_first && draft.filling.bytes >= lacking;
+            let is_enough = is_first_draft && draft.filling.bytes >= lacking;
             for part in &draft.parts {
                 if let Ok(wanted) = &mut located[part.at] {
                     lacking = lacking.saturating_sub(wanted.count(part));
@@ -199,9 +216,9 @@ impl Client {
             let is_full = draft.filling.is_full || counted >= request.bytes_max.min(READ_BYTES_MAX);
             if is_enough || lacking == 0 || has_failed || is_full {
                 // A later draft lacks the records that were counted before it.
-                return is_first.then_some(draft);
+                return is_first_draft.then_some(draft);
             }
-            is_first = false;
+            is_first_draft = false;
         }
         None
     }
@@ -221,7 +238,8 @@ impl Client {
             let span = span_of(wanted)?;
             (span.seq < wanted.partition.end_seq()).then_some((&*wanted.partition, span))
         };
-        // During a replay, only the partitions of this response and of the next one matter.
+        // A consumer that replays a backlog gets one large response after the other. Only the
+        // partitions of two reads matter then: those of this response, and those of the next.
         let is_replay = consumer.ahead.is_active() && bytes_min <= 1;
         let count = if is_replay { 2 * PARTITIONS_MAX } else { usize::MAX };
         let candidates = (0..located.len()).filter_map(|at| {
@@ -258,8 +276,8 @@ impl Client {
                 backlogs.push((partition, WantedRecords { seq: part.resume_seq, ..*span }));
             }
         }
-        // Each partition costs the driver time, so not many more take part than have found room
-        // this time.
+        // Each partition costs the driver time. So the read takes those that have found room this
+        // time, and only a quarter and 16 more.
         let count = parts.iter().filter(|part| part.bytes > 0).count() * 5 / 4 + 16;
         let ids = backlogs.iter().map(|(partition, _)| partition.bounds.stream_id);
         let order = consumer.turns.first(count, ids.enumerate());
@@ -331,6 +349,7 @@ fn answer_for(
         ends = part.ends;
         records = part.pieces;
     }
+    // Offsets count from 0, and sequence numbers from 1.
     Ok(Fetched {
         first_offset: ends.first_seq() - 1,
         end_offset: ends.next_seq() - 1,
@@ -344,14 +363,14 @@ impl WantedPartition {
         self.uncounted.is_some_and(|span| span.seq < self.partition.end_seq())
     }
 
-    /// Moves past a part, and returns the bytes that it counts for. As in Kafka, a partition that
-    /// has more than fits counts with its limit.
+    /// Counts a part towards `bytes_min`. Moves `uncounted` past it, and returns its bytes. As in
+    /// Kafka, a partition that has more than fits counts with its limit.
     fn count(&mut self, part: &ResponseShare) -> usize {
         let Some(WantedRecords { bytes_max, .. }) = self.uncounted.take() else { return 0 };
         if part.is_cut {
             return bytes_max.max(part.bytes);
         }
-        // The response may have these records in one batch with earlier ones.
+        // The heads of batches do not count: the response may join these records with earlier ones.
         let bytes = part.bytes - part.pages * BATCH_HEAD_BYTES;
         self.uncounted = Some(WantedRecords { seq: part.resume_seq, bytes_max: bytes_max - bytes });
         bytes

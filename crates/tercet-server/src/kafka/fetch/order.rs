@@ -19,8 +19,8 @@ pub(super) struct PartitionOrder {
 }
 
 impl PartitionOrder {
-    /// Returns the first `count` of these partitions, in the order in which they are read. Each has
-    /// its place and its id.
+    /// Takes the place in the request and the id of each partition. Returns the places of the first
+    /// `count`, in the order in which they are read.
     pub(in crate::kafka) fn first(
         &self,
         count: usize,
@@ -46,8 +46,8 @@ impl PartitionOrder {
             self.count += 1;
             self.latest.insert(*id, self.count);
         }
-        // A client leaves out the partitions whose queues are full, and they must not win a turn by
-        // that.
+        // A client leaves a partition out while it has not consumed its last records. If that were
+        // forgotten at once, it would come back as the first. So only a large excess is dropped.
         if self.latest.len() > ids.len() + ABSENT_MAX {
             let present: BTreeSet<_> = ids.iter().collect();
             self.latest.retain(|id, _| present.contains(id));

@@ -4,6 +4,8 @@
 //! A client sends no `Fetch` before it has the last response, so the disk and the client would wait
 //! for each other. These reads use only memory that is plentiful, and one that meets an error is
 //! dropped: the next request then reads by itself, and reports it.
+//!
+//! A *chunk* is the encoded result of a read in one partition. It waits a second for its request.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -61,7 +63,7 @@ impl ReadAhead {
         bytes_max: usize,
         deadline: Instant,
     ) {
-        let goes_on = self.is_active();
+        let follows_large_response = self.is_active();
         self.answered_at = Some(Instant::now());
         let Ok(chunks) = Arc::clone(&self.chunks).try_lock_owned() else { return };
         // A client leaves out the partitions whose records it has not consumed yet, so some chunks
@@ -69,16 +71,17 @@ impl ReadAhead {
         let lacking = ranges.filter(|range| !chunks.contains_key(&stream_id_of(range)));
         let ranges = Vec::from_iter(lacking.take(PARTITIONS_MAX));
         let held: usize = chunks.values().map(|waiting| waiting.chunk.bytes).sum();
-        if !goes_on || ranges.is_empty() || held > bytes_max {
+        if !follows_large_response || ranges.is_empty() || held > bytes_max {
             return;
         }
         let node = node.clone();
         let shared = Arc::downgrade(&self.chunks);
         tokio::spawn(async move {
-            let own = read_into(chunks, &node, ranges, bytes_max, deadline).await;
+            let memory = read_into(chunks, &node, ranges, bytes_max, deadline).await;
             tokio::time::sleep(TIMEOUT).await;
-            // The chunks of this read that no request has taken are known by their shared memory.
-            if let Some(own) = own.upgrade()
+            // Drop the chunks of this read that no request has taken. They are those that hold its
+            // reservation.
+            if let Some(own) = memory.upgrade()
                 && let Some(chunks) = shared.upgrade()
             {
                 chunks.lock().await.retain(|_, waiting| !Arc::ptr_eq(&waiting.chunk.taken, &own));
@@ -99,6 +102,7 @@ async fn read_into(
     bytes_max: usize,
     deadline: Instant,
 ) -> Weak<Reservation> {
+    // With `is_ahead`, the read fails unless much memory is free.
     let mode = Mode { is_linearizable: false, is_ahead: true, deadline };
     let read = Chunk::read(node, &ranges, bytes_max, mode).await;
     let read: Vec<Chunk> = read.and_then(Result::from_iter).unwrap_or_default();

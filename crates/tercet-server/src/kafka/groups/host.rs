@@ -1,5 +1,6 @@
-//! Gives the host of the coordinator this node's clock, tasks and driver. All rules are in
-//! `tercet-kafka`.
+//! Connects the `Host` of `tercet-kafka`, which runs the coordinator of consumer groups, to this
+//! node. The host has all rules, but no clock, no tasks and no log. It reaches those through the
+//! trait `HostNode`, and a client through `RequestSender`. The simulator implements both, too.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -18,7 +19,9 @@ use crate::service::{Context, NodeHandle};
 #[derive(Debug)]
 pub(in crate::kafka) struct ServerNode {
     node: NodeHandle,
+    /// The host's times count from here.
     started: Instant,
+    /// How long a request to the log may take.
     timeout: Duration,
 }
 
@@ -70,7 +73,9 @@ impl host::HostNode for ServerNode {
         &self,
         look: impl Fn(&Catalog) -> T + Send + Sync + 'static,
     ) -> Result<T, Unavailable> {
-        self.node.scan(true, Instant::now() + BARRIER_TIMEOUT, look).await.map_err(|_| Unavailable)
+        let is_linearizable = true;
+        let deadline = Instant::now() + BARRIER_TIMEOUT;
+        self.node.scan(is_linearizable, deadline, look).await.map_err(|_| Unavailable)
     }
 
     async fn read_members(&self, stream: Name) -> Result<Option<Bytes>, Unavailable> {

@@ -1,5 +1,8 @@
-//! The requests about the members of groups. Each is checked here, and carried out by the host of
-//! the coordinator.
+//! The requests about the members of groups: to join, to stay, to leave, and to describe them.
+//!
+//! Each handler checks the group's name and the client's rights, and adds what only the server
+//! knows, such as the client's address. It then asks `port.host`, which runs the coordinator and
+//! has all rules, and turns the `GroupAnswer` into Kafka's response.
 
 #![expect(clippy::wildcard_enum_match_arm, reason = "each call has one answer that is no refusal")]
 
@@ -63,6 +66,7 @@ impl Client {
         let refuse = |code| NotJoined { code, id: request.member.id.clone() };
         self.own_group(&request.group).map_err(|why| refuse(why.code))?;
         let prefix = cut(request.member.instance.as_deref().unwrap_or(client_id));
+        // The host fills in `new_id` for each attempt, and `topic_ids` from the catalog.
         let new_id = || format!("{prefix}-{:032x}", crate::security::random_u128());
         let joiner = Joiner {
             request: request.clone(),
@@ -105,18 +109,22 @@ impl Client {
         mut request: ConsumerHeartbeat,
     ) -> Result<Assigned, Refusal> {
         let group = self.own_group(&request.of.group)?;
+        // From version 1 on, a new member chooses its own id.
         if header.version == 0
             && request.of.generation == ConsumerHeartbeat::JOINS
             && request.of.member.id.is_empty()
         {
             request.of.member.id = format!("{:032x}", crate::security::random_u128());
         }
+        // The group's own settings replace these defaults.
+        let (_, session_timeout) = SESSION_TIMEOUT;
+        let (_, interval) = HEARTBEAT_INTERVAL;
         let from = Heartbeater {
             request,
             client_id: cut(&header.client_id).to_owned(),
             host: format!("/{}", self.from),
-            session_timeout: SESSION_TIMEOUT.1,
-            interval: HEARTBEAT_INTERVAL.1,
+            session_timeout,
+            interval,
         };
         match self.port.host.consumer_heartbeat(self, kind, from).await {
             GroupAnswer::Assigned(assigned) => {

@@ -1,4 +1,9 @@
-//! The offsets of groups. They are the positions of a consumer with the group's name.
+//! Commits, shows and deletes the offsets of groups. An offset says where a group goes on in a
+//! partition. The catalog has it as a position of the consumer with the group's name.
+//!
+//! This file checks the client's rights, and finds the stream of each partition. A change then goes
+//! to `port.host`, which asks the coordinator of groups, and submits it. A question is answered
+//! from the catalog.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -112,7 +117,7 @@ impl Client {
                 return map_partitions(offsets, |_, _, _| code);
             }
         };
-        let mut left = BTreeMap::new();
+        let mut accepted = BTreeMap::new();
         let streams = map_partitions(offsets, |topic, number, committed| {
             let stream = self.readable(topic, number)?;
             Self::check_note(&committed.note)?;
@@ -120,10 +125,10 @@ impl Client {
                 let why = "the offset -2^63 cannot be stored: commit a higher one";
                 return Err(self.logged(Code::InvalidCommitOffsetSize.because(why)).code);
             }
-            left.insert(stream.clone(), committed);
+            accepted.insert(stream.clone(), committed);
             Ok(stream)
         });
-        let change = OffsetChange::new(group, purpose, left);
+        let change = OffsetChange::new(group, purpose, accepted);
         let is_tool = self.node().caller.as_ref().is_some_and(|caller| caller.is_tool());
         let failed = if is_tool {
             self.audited("change the offsets of", &of.group, change).await
@@ -194,8 +199,8 @@ impl Client {
         failed.into_values().next().map_or(Ok(()), Err)
     }
 
-    /// Repeated groups and partitions are left out. Otherwise a short request could ask for a huge
-    /// response.
+    /// Answers `OffsetFetch`. Repeated groups and partitions are left out. Otherwise a short
+    /// request could ask for a huge response.
     pub(in crate::kafka) async fn committed(
         &self,
         mut groups: WantedOffsets,
@@ -279,7 +284,8 @@ impl Client {
             }
             FoundGroupOffsets { topics, stream_ids }
         };
-        self.port.host.find(self, true, look).await
+        let is_linearizable = true;
+        self.port.host.find(self, is_linearizable, look).await
     }
 }
 

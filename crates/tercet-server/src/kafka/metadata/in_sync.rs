@@ -1,5 +1,7 @@
-//! The replicas that `Metadata` does not call in sync. A node that hangs keeps its connections, and
-//! only the leader sees that it is silent or behind. So a follower asks the leader for its status.
+//! Finds the nodes that lag, which `Metadata` leaves out of its list of replicas that are in sync.
+//!
+//! A node that hangs keeps its connections, and only the leader sees that it is silent or behind.
+//! So a follower asks the leader for its status, and reuses the answer for a while.
 
 use std::time::{Duration, Instant};
 
@@ -11,9 +13,9 @@ use crate::service::NodeHandle;
 
 /// How long an answer is reused.
 const KEPT: Duration = Duration::from_secs(1);
-/// `Metadata` waits so long for it at most. After a failure, it goes by the connections alone for
-/// `BACKOFF`.
+/// The longest wait for the leader's answer.
 const TIMEOUT: Duration = Duration::from_millis(250);
+/// How long the leader is not asked again after a failure. Meanwhile no node counts as lagging.
 const BACKOFF: Duration = Duration::from_secs(10);
 
 /// Remembers which nodes lag.
@@ -28,6 +30,7 @@ struct LaggingNodes {
 }
 
 impl Lagging {
+    /// Returns the ids of the nodes that are silent or behind.
     pub(in crate::kafka) async fn ids(&self, node: &NodeHandle) -> Vec<i32> {
         let LaggingNodes { ids, until } = &mut *self.0.lock().await;
         if until.is_none_or(|until| until <= Instant::now()) {

@@ -1,8 +1,14 @@
-//! Tells a client the nodes, the leader and the topics.
+//! Answers `Metadata`: tells a client the nodes, the leader and the topics. It also creates a
+//! missing topic, if the client asks for that and may append to it.
 //!
-//! A node that no leader confirms names none, and ends the connection. The client would otherwise
-//! ask it again and again, while the other nodes have a leader. If that lasts, the listener refuses
-//! new connections, too.
+//! A node is *current* if a leader confirms its read barrier, so that it has all that is committed.
+//! Any other node names no leader, and ends the connection. The client would otherwise ask it again
+//! and again, while the other nodes have a leader. If that lasts, the listener refuses new
+//! connections, too.
+//!
+//! Kafka calls a node a *broker*. A *shared address* is that of a proxy which passes each
+//! connection to the leader. A client that comes through it sees the leader as broker 0, whichever
+//! node leads.
 
 pub(crate) mod in_sync;
 mod nodes;
@@ -29,14 +35,16 @@ use crate::service::topics::settings::SettingsPlan;
 /// The topics in which Kafka keeps its own state. A tool that found an empty one would report that
 /// there are no groups, or no transactions.
 const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
-/// A request for so many topics does not wait behind those for all.
+/// Up to so many topics are looked up at once. More need a scan, which waits for other scans.
 const FEW_TOPICS: usize = 16;
 
 /// A topic that exists.
 struct FoundTopic {
     name: Name,
+    /// The id of the stream of partition 0. The id of the topic is made of it.
     stream_id: u64,
     partitions: u32,
+    /// The order in which each partition lists its replicas, if a client has chosen one.
     assignments: Assignments,
 }
 
@@ -44,6 +52,7 @@ struct FoundTopic {
 struct SeenTopics {
     /// One for each wanted topic, or else all topics.
     found: Vec<Option<FoundTopic>>,
+    /// Whether the catalog has any transactional id.
     has_transactions: bool,
 }
 
@@ -71,6 +80,8 @@ fn find(catalog: &Catalog, wanted: Option<&[TopicRef]>, ids: TopicIds) -> Vec<Op
 }
 
 impl Client {
+    /// Describes the nodes, and the topics that the request names. Without a list, it describes all
+    /// topics that the client may see.
     pub(super) async fn metadata(&self, request: MetadataRequest) -> Reply {
         let MetadataRequest { topics, creates, with_cluster_operations, with_topic_operations } =
             request;
@@ -91,9 +102,11 @@ impl Client {
             let lagging = self.port.lagging.ids(self.node()).await;
             metadata.in_sync.retain(|id| Some(*id) == metadata.leader || !lagging.contains(id));
         }
+        // Behind a shared address, the lists of replicas must call this node broker 0, too.
         self.rename_replica(&mut metadata);
 
-        let is_current = is_current && seen.is_ok();
+        // Only then is a topic that was not found surely missing.
+        let knows_all_topics = is_current && seen.is_ok();
         let describe = |FoundTopic { name, stream_id, partitions, assignments }| TopicMetadata {
             operations: with_topic_operations.then(|| self.topic_operations(&name)),
             name: Some(name.to_string()),
@@ -107,7 +120,9 @@ impl Client {
             for topic in wanted.iter() {
                 let result = match self.visible(topic, found.next().flatten()) {
                     Ok(Some(found)) => Ok(found),
-                    Ok(None) if is_current => self.create_or_refuse(topic, creates, deadline).await,
+                    Ok(None) if knows_all_topics => {
+                        self.create_or_refuse(topic, creates, deadline).await
+                    }
                     Ok(None) => Err(Code::LeaderNotAvailable),
                     Err(code) => Err(code),
                 };
@@ -120,7 +135,7 @@ impl Client {
             metadata.topics = all.filter(|topic| self.may_see(&topic.name)).map(describe).collect();
         }
         metadata.operations = with_cluster_operations.then(|| self.cluster_operations());
-        Reply { response: Some(Response::Metadata(metadata)), is_last: !is_current }
+        Reply { response: Some(Response::Metadata(metadata)), is_last: !knows_all_topics }
     }
 
     async fn look_for_topics(
@@ -134,29 +149,34 @@ impl Client {
             found: find(catalog, wanted.as_deref(), ids),
             has_transactions: catalog.transactions().next().is_some(),
         };
+        // The caller has waited for the read barrier already.
+        let is_linearizable = false;
         if are_few {
-            self.node().inspect(false, deadline, look).await
+            self.node().inspect(is_linearizable, deadline, look).await
         } else {
-            self.node().scan(false, deadline, look).await
+            self.node().scan(is_linearizable, deadline, look).await
         }
     }
 
-    /// Returns whether this client needs the nodes that are down among the brokers.
+    /// Returns whether the brokers for this client must include the nodes that it cannot reach.
+    /// They are usually left out, because tools ask each listed broker, and fail if one is down.
     fn needs_down_nodes(
         &self,
         names_topics: bool,
         wants_topics: bool,
         has_transactions: bool,
     ) -> bool {
-        if self.is_shared() {
+        let has_shared_address = self.is_shared();
+        if has_shared_address {
             // Java's client forgets its topics and rebalances when it loses its only broker. So it
-            // gets the nodes as spare ones, except in the request by which its tools find all
-            // brokers.
+            // gets all nodes as spare brokers. Its tools must not get them, and they find the
+            // brokers with a request for no topic.
             return self.is_java && wants_topics;
         }
         // A transactional producer of librdkafka hangs for good once its last coordinator is not
         // listed (its issue 5511). It always names its topics, which a tool that asks all nodes
-        // does not. But Java's share consumer gets nothing more while its last leader is listed.
+        // does not. Java's clients are excepted: their share consumer gets no more records while a
+        // former leader that is down is listed.
         names_topics && has_transactions && !self.is_java
     }
 
@@ -177,6 +197,7 @@ impl Client {
         self.create_for_use(name, deadline).await
     }
 
+    /// Answers with the content of `Metadata`. An empty list of names asks for all topics.
     pub(super) async fn describe_topic_partitions(
         &self,
         names: Vec<String>,
@@ -213,12 +234,13 @@ impl Client {
             (TopicRef::Id(_), None) => return Ok(None),
         };
         if !topic_name(name).is_ok_and(|name| self.may_see(&name)) {
-            // This logs the reason.
+            // The check for partition 0 fails, and logs why: the name is invalid or forbidden.
             self.stream(Right::Read, name, 0).map_err(|refusal| refusal.code)?;
         }
         Ok(found)
     }
 
+    /// Returns the client's rights for a topic, in the terms of Kafka's ACLs.
     fn topic_operations(&self, name: &Name) -> Operations {
         let changes =
             Operations::DELETE | Operations::ALTER | Operations::ALTER_CONFIGS | Operations::CREATE;
@@ -266,7 +288,7 @@ impl Client {
                 partitions,
                 assignments: Assignments::default(),
             }),
-            // Another client was faster.
+            // Another client has just created it. After this code, the client asks again.
             Err(error) if error.reason == Reason::Exists => Err(Code::LeaderNotAvailable),
             Err(error) => {
                 let code = self.logged(refusal_of(error)).code;
@@ -276,7 +298,8 @@ impl Client {
     }
 }
 
-/// Names a topic only as the client did, which may not know more of it.
+/// Returns the refusal of a topic. It has only the name or the id that the client has sent, because
+/// the client may have no right to learn the other.
 fn refused(topic: &TopicRef, code: Code) -> TopicMetadata {
     let (name, id) = match topic {
         TopicRef::Name(name) => (Some(name.clone()), TopicId::NONE),

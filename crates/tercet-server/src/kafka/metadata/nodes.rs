@@ -4,9 +4,9 @@
 //! listener is left out, as in Kafka: at its other addresses, the client may reach nothing, or
 //! another node.
 //!
-//! Behind a shared address a client reaches only the leader, and sees it as one broker that never
-//! changes. If all nodes were listed, a tool would ask the leader once for each, and show each
-//! group three times.
+//! A *shared address* is that of a proxy which passes each connection to the leader. A client that
+//! comes through it sees the leader as one broker that never changes. If all nodes were listed, a
+//! tool would ask the leader once for each, and show each group three times.
 
 use tercet_client::ApiError;
 use tercet_kafka::cluster::{Broker, Metadata};
@@ -19,6 +19,7 @@ use crate::kafka::Client;
 const SHARED_BROKER: u8 = 0;
 
 impl Client {
+    /// Returns whether the client has come through a shared address.
     pub(in crate::kafka) fn is_shared(&self) -> bool {
         self.port.options.is_shared(self.listener.as_deref())
     }
@@ -39,14 +40,16 @@ impl Client {
                     *id = known;
                 }
             }
+            // The shared broker goes first, and the others keep their order.
             ids.sort_by_key(|id| *id != i32::from(SHARED_BROKER));
         }
     }
 
-    /// Describes the nodes. With `is_current`, names the leader and leaves out those that seem to
-    /// be down.
+    /// Describes the nodes. `is_current` says that a leader has confirmed this node. Only then does
+    /// this name the leader, and leave out the nodes that seem to be down.
     pub(in crate::kafka) async fn nodes(&self, is_current: bool) -> Result<Metadata, ApiError> {
-        self.nodes_with(is_current, false).await
+        let keeps_down = false;
+        self.nodes_with(is_current, keeps_down).await
     }
 
     /// Describes the nodes. With `keeps_down`, it leaves none out.
@@ -67,8 +70,9 @@ impl Client {
             })
             .filter_map(|(node, addresses)| Broker::at(id(node), addresses.of(listener)?))
             .collect();
-        let mut listed = leader.map(id).filter(|id| brokers.iter().any(|broker| broker.id == *id));
-        if let (Some(leader), None, Some(name)) = (leader, listed, listener) {
+        let mut listed_leader =
+            leader.map(id).filter(|id| brokers.iter().any(|broker| broker.id == *id));
+        if let (Some(leader), None, Some(name)) = (leader, listed_leader, listener) {
             self.log(&format_args!(
                 "the leader {leader} has no listener {name}: see tercet explain"
             ));
@@ -82,10 +86,10 @@ impl Client {
             if let Some(own) = own {
                 brokers.push(Broker { id: SHARED_BROKER.into(), ..own });
             }
-            listed = listed.and(Some(SHARED_BROKER.into()));
+            listed_leader = listed_leader.and(Some(SHARED_BROKER.into()));
         }
         Ok(Metadata {
-            leader: listed,
+            leader: listed_leader,
             brokers,
             cluster_id: origin.map(|origin| format!("{origin:032x}")),
             replicas: voters.iter().map(id).collect(),

@@ -1,5 +1,8 @@
 //! The newest versions of some requests name topics by their ids. Their handlers work with names,
 //! and this translates in both directions.
+//!
+//! `by_name` translates a request, and returns a `Naming`. Its `restore` translates the results
+//! back, and adds a refusal for each id that got no name.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -64,7 +67,8 @@ impl Naming {
 }
 
 impl Client {
-    /// Returns the ids of the node's present generation.
+    /// Returns the mapping between the ids of topics and of streams. It changes when the cluster is
+    /// restored or recovered.
     pub(in crate::kafka) fn topic_ids(&self) -> TopicIds {
         TopicIds::of_cluster(self.node().condition.borrow().cluster_id.unwrap_or_default())
     }
@@ -99,7 +103,7 @@ impl Client {
                     named.push((name.to_string(), partitions));
                     continue;
                 }
-                // The usual message would tell the name.
+                // The usual message has the topic's name, which this client may not learn.
                 Some(_) => {
                     Code::TopicAuthorizationFailed.because("use another token for this topic")
                 }
@@ -151,7 +155,8 @@ impl Client {
             }
             let look = |catalog: &Catalog| {
                 let ids = self.topic_ids();
-                // The deleted ones go, so that no name has two ids.
+                // The known ids are looked up again. That drops those of deleted topics, so that no
+                // name has two ids.
                 let all = known.keys().chain(wanted);
                 all.filter_map(|id| Some((*id, catalog.topic_name(ids.stream_id(*id)?)?.clone())))
                     .collect()

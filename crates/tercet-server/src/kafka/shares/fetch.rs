@@ -1,4 +1,5 @@
-//! Answers `ShareFetch` and `ShareAcknowledge`.
+//! Answers `ShareFetch` and `ShareAcknowledge`. Kafka's *share group* is the queue with its name:
+//! its records are jobs, which a member holds for a lease, and then acknowledges.
 //!
 //! A request begins in its session, submits its acknowledgements, waits for jobs, and releases the
 //! member's jobs if it closes the session. [`ShareFetch`] has the rules and makes the operations;
@@ -41,6 +42,8 @@ impl Client {
         let fetching = self.await_jobs(&fetch);
         let unacknowledged;
         let fetched;
+        // Jobs that this request releases come before new ones, so the dispatcher must see them.
+        // Otherwise both steps run at once, and share a sync.
         if fetch.acknowledges_first() {
             unacknowledged = acknowledging.await;
             fetched = fetching.await;
@@ -64,7 +67,8 @@ impl Client {
 
     /// Returns the catalog as this node has it, without a read barrier.
     async fn local_view(&self) -> Result<Box<CatalogView>, Refusal> {
-        let view = self.node().view(false, self.deadline()).await;
+        let is_linearizable = false;
+        let view = self.node().view(is_linearizable, self.deadline()).await;
         view.map_err(|error| Code::NotLeaderOrFollower.because(error.message))
     }
 
@@ -157,6 +161,7 @@ impl Client {
     /// Asks the queue's dispatcher for jobs.
     async fn acquire(&self, fetch: &ShareFetch, until: Instant) -> FetchedJobs {
         let Some(want) = fetch.want() else { return Ok(None) };
+        // These are the partitions in which the queue has no cursor yet.
         if !fetch.unbegun().is_empty() {
             self.begin_queue(fetch).await?;
         }

@@ -1,5 +1,8 @@
 //! Shows, moves and deletes the offsets of share groups. An offset is the oldest job of a partition
 //! that is not done.
+//!
+//! A *share group* is the queue with its name. Its *cursor* in a partition says where its jobs
+//! begin. A queue that an operator has created has one topic of its own, and needs no cursor there.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -123,8 +126,10 @@ impl Client {
     async fn queue_offsets(&self, name: &str, catalog: &Catalog) -> Result<QueueOffsets, Refusal> {
         let mut found = QueueOffsets::new();
         let Some(queue) = catalog.queue(name) else { return Ok(found) };
-        let info = self.context.queue(name, false, self.deadline()).await;
+        let is_linearizable = false;
+        let info = self.context.queue(name, is_linearizable, self.deadline()).await;
         let info = info.map_err(|error| Code::CoordinatorNotAvailable.because(error.message))?;
+        // A queue with its own topic begins at the first record of each partition.
         let begins_first = queue.settings().topic.is_some();
         for partition in &info.0.partitions {
             let has_begun = begins_first
@@ -198,7 +203,8 @@ impl Client {
         Ok(results)
     }
 
-    /// Moves or removes cursors of a queue without members, and creates it if it is missing.
+    /// Moves or removes cursors of a queue without members, and creates it if it is missing. Each
+    /// cursor is the id of a stream with a sequence number, or with `None` to remove it.
     async fn reset_queue(
         &self,
         name: &ConsumerName,

@@ -52,17 +52,18 @@ fn description_of(info: &TransactionInfo) -> TransactionDescription {
     for (topic, number) in info.streams.iter().map(|(stream, _)| stream.split()) {
         topics.entry(topic).or_default().push((number.cast_signed(), ()));
     }
+    let (_, since_wall_ms) = info.since_ms;
     TransactionDescription {
         state: state_of(info.phase),
         holder: info.holder,
         timeout: info.timeout,
-        begun_ms: (info.phase == TransactionPhase::Open).then_some(info.since_ms.1),
+        begun_ms: (info.phase == TransactionPhase::Open).then_some(since_wall_ms),
         topics: topics.into_iter().map(|(topic, all)| (topic.to_owned(), all)).collect(),
     }
 }
 
-/// Returns the most memory for describing producers. The catalog has 32 bytes or more for each in a
-/// partition.
+/// Returns the most memory for describing producers, as a multiple of the size of their tables. The
+/// catalog has 32 bytes or more for each producer in a partition.
 pub(in crate::kafka) fn producers_memory(catalog: &Catalog) -> usize {
     8 * catalog.room(TableKind::Producers).used + 24 * catalog.room(TableKind::Transactions).used
 }
@@ -75,7 +76,9 @@ impl Client {
         let look = move |catalog: &Catalog, log_ms: u64| {
             (catalog.transactions().filter(|info| sees_all || info.client == own).collect(), log_ms)
         };
-        let found = self.node().scan_with_time(true, Instant::now() + BARRIER_TIMEOUT, look).await;
+        let is_linearizable = true;
+        let deadline = Instant::now() + BARRIER_TIMEOUT;
+        let found = self.node().scan_with_time(is_linearizable, deadline, look).await;
         let (all, log_ms) = found.map_err(|_| Code::CoordinatorNotAvailable)?;
         let names = TransactionNames::new(self.node().client.clone(), all);
         Ok(VisibleTransactions { names, log_ms })
@@ -93,7 +96,8 @@ impl Client {
             distinct(states).into_iter().partition(|state| STATES.contains(&state.as_str()));
         producers.sort_unstable();
         let is_wanted = |info: &TransactionInfo| {
-            let age = Duration::from_millis(log_ms.saturating_sub(info.since_ms.0));
+            let (since_log_ms, _) = info.since_ms;
+            let age = Duration::from_millis(log_ms.saturating_sub(since_log_ms));
             let has_state = states.iter().any(|state| state == state_of(info.phase));
             let has_producer =
                 producers.binary_search(&info.holder.producer().cast_signed()).is_ok();
@@ -121,7 +125,8 @@ impl Client {
             let filter = move |_: &Catalog| {
                 ids.iter().filter(|(name, ..)| pattern.matches(name)).cloned().collect()
             };
-            let matching = self.node().scan(false, self.deadline(), filter).await;
+            let is_linearizable = false;
+            let matching = self.node().scan(is_linearizable, self.deadline(), filter).await;
             ids = matching.map_err(|_| Code::CoordinatorNotAvailable)?;
         }
         Ok(ListedTransactions { unknown_states, ids })
@@ -135,7 +140,9 @@ impl Client {
         let streams = self.streams(Right::Read, topics);
         let names = Vec::from_iter(partitions(&streams).flatten().map(|(name, ())| name.clone()));
         let look = move |catalog: &Catalog| catalog.producers_of(&names);
-        let mut found = self.node().scan(true, Instant::now() + BARRIER_TIMEOUT, look).await;
+        let is_linearizable = true;
+        let mut found =
+            self.node().scan(is_linearizable, Instant::now() + BARRIER_TIMEOUT, look).await;
         if let Ok(found) = &mut found {
             self.read_times(found).await;
         }
@@ -164,6 +171,7 @@ impl Client {
             let Some(seq) = producer.record_seq else { continue };
             let source = ReadSource { name: name.clone(), id: None };
             let cursor = Cursor::new(self.node().clone(), source, Start::Seq(seq));
+            // The limits of one record and one byte make a page of a single record.
             let page =
                 cursor.with_isolation(Isolation::Uncommitted).with_pages(1, 1).read(mode).await;
             // A trim or a compaction may have removed the record.

@@ -1,7 +1,15 @@
-//! Lets an operator fence another client's producer with Kafka's tools.
+//! Lets an operator *fence* another client's producer with Kafka's tools: its open transaction is
+//! aborted, and its further requests are refused.
 //!
-//! They send `InitProducerId`, as a producer does when it starts. A producer must not fence another
-//! client, so the request needs a qualified name, or the `client.id` of a tool.
+//! The tools send `InitProducerId` with a transactional id, as a producer does when it starts. But
+//! each client has its own transactional ids here, and a producer must not fence another client.
+//! So the name in an operator's request decides whose id it means:
+//!
+//! | name | sender | means |
+//! | --- | --- | --- |
+//! | *qualified*, as `ID#PRODUCER` | any | the id that has this producer id |
+//! | plain | a tool, known by its `client.id` | the only such id; a refusal if that is ambiguous |
+//! | plain | a producer | the operator's own id |
 
 use std::time::Instant;
 
@@ -19,8 +27,8 @@ use crate::kafka::{BARRIER_TIMEOUT, Client};
 const ADMIN_CLIENT_PREFIX: &str = "adminclient-";
 
 impl Client {
-    /// Returns the id that an operator wants to fence, or `None` if the name is the client's own
-    /// id.
+    /// Returns the transactional id that an operator wants to fence, or `None` if the request is an
+    /// ordinary start of the client's own producer.
     pub(super) async fn fencing_target(
         &self,
         client_id: &str,
@@ -36,21 +44,29 @@ impl Client {
         }
         let id = name.to_owned();
         let look = move |catalog: &Catalog| catalog.transactions_with(&id, producer).collect();
-        let found = self.node().inspect(may_fence, Instant::now() + BARRIER_TIMEOUT, look).await;
+        // For other senders the search only leads to a warning, which needs no read barrier.
+        let is_linearizable = may_fence;
+        let found =
+            self.node().inspect(is_linearizable, Instant::now() + BARRIER_TIMEOUT, look).await;
         let names =
             TransactionNames::new(own.clone(), found.map_err(|_| Code::CoordinatorNotAvailable)?);
+        // If the operator has this id, too, that one is the only candidate.
         let candidates = names.resolve(name);
-        // The name is a qualified one, or a tool names the only such id, which is another client's.
-        if let [only] = candidates
-            && (*only.id != *name || (is_tool && only.client != *own))
-        {
-            return Ok(Some(only.clone()));
+        if let [only] = candidates {
+            let is_qualified = *only.id != *name;
+            let is_foreign = only.client != *own;
+            if is_qualified || (is_tool && is_foreign) {
+                return Ok(Some(only.clone()));
+            }
         }
+
+        // Nobody is fenced. If another client has this id, the operator may have meant that one.
         let Some(other) = names.with_id(name).iter().rfind(|info| info.client != *own) else {
             return Ok(None);
         };
         let is_ambiguous = match candidates {
-            // An earlier run of the tool may have created the operator's id.
+            // The operator's id is unused, and the other has an open transaction. An earlier call
+            // of the tool may have created the operator's id by mistake.
             [only] => {
                 only.phase == TransactionPhase::Empty && other.phase == TransactionPhase::Open
             }
@@ -68,8 +84,10 @@ impl Client {
         Ok(None)
     }
 
-    /// Aborts an open transaction as `tercet transactions abort` does. An idle producer is fenced
-    /// by `init`.
+    /// Fences the producer of `target`, and returns the instance for the response.
+    ///
+    /// An open transaction is aborted as by `tercet transactions abort`, which also raises the
+    /// epoch. Otherwise this submits `init` in the name of the id's owner, as a restart would.
     pub(super) async fn fence(
         &self,
         target: TransactionInfo,
@@ -89,7 +107,7 @@ impl Client {
         match host.transact(self, sender, TransactionRequest { id, step }).await {
             Ok(_) if is_open => Ok(ProducerEpoch::new(holder.producer(), holder.epoch() + 1)),
             Ok(submitted) => Ok(submitted.instance()),
-            // The producer of a revoked client can write nothing.
+            // The producer of a revoked client can write nothing, so it is as good as fenced.
             Err(Failure::Refused { why: SubmitError::Revoked, .. }) if !is_open => Ok(holder),
             Err(failure) => {
                 self.node().audit_failure(&what, &failure);

@@ -1,6 +1,15 @@
-//! The requests to the coordinator of transactions. It has no state here: each request is one
-//! entry, on which the leader's catalog decides. The offsets of a transaction go through their
-//! group's coordinator (`offsets.rs`).
+//! Answers the requests to the coordinator of transactions. It has no state here: each request is
+//! one entry, on which the leader's catalog decides. The offsets of a transaction go through their
+//! group's coordinator (`groups/offsets.rs`).
+//!
+//! A producer chooses a *transactional id*. Each start of it is an *instance*: a producer id with
+//! an epoch. A new instance *fences* the earlier ones, whose requests are refused from then on.
+//!
+//! Older versions of the requests do not say which transaction they mean. So a commit that the
+//! network delays, and that its client repeats on a new connection, could end the *next*
+//! transaction. The log therefore refuses a request on an *old connection*: one that was opened
+//! before the producer's last request, and has not carried that request. The node then hangs up,
+//! and a client that is still there repeats the request on a new connection.
 
 mod describe;
 mod fencing;
@@ -24,24 +33,35 @@ pub(super) use self::describe::producers_memory;
 /// How often a node looks whether it has become the leader.
 const TICK: Duration = Duration::from_millis(20);
 
-/// Makes a new leader end the connections on which it would refuse the requests of a transaction.
-/// Clients keep idle connections to all nodes. Each opens a closed one again, but kafkajs repeats
-/// no commit that fails.
+/// Ends the connections that may be old ones, once in each term in which this node leads.
+///
+/// Clients keep idle connections to all nodes. Those to a new leader were opened before the
+/// requests that the last leader took, so the log would refuse the next request on them. kafkajs
+/// repeats no commit that fails, but every client opens a closed connection again.
 pub(super) async fn end_old_connections(port: Arc<Port>) {
     let node = &port.context.node;
-    let mut done_term = 0;
+    let mut handled_term = 0;
+    let is_linearizable = true;
     loop {
         tokio::time::sleep(TICK).await;
         let progress = *node.progress.borrow();
         if progress.leader == Some(node.id())
-            && progress.term != done_term
+            && progress.term != handled_term
             && let deadline = Instant::now() + BARRIER_TIMEOUT
-            && let Ok(index) = node.inspect(true, deadline, Catalog::last_transaction_use).await
+            && let Ok(last_request_index) =
+                node.inspect(is_linearizable, deadline, Catalog::last_transaction_use).await
         {
-            done_term = progress.term;
-            port.old_before.send_replace(index);
+            handled_term = progress.term;
+            // Each connection watches this value, and ends if it was opened at a lower index.
+            port.old_before.send_replace(last_request_index);
         }
     }
+}
+
+/// Returns the producer id that the log uses if it needs a new one. It asks for a random number
+/// below 2⁶².
+fn random_producer_id() -> u64 {
+    random_u64() >> 2
 }
 
 /// The refusal of a request, with the stream whose absence has caused it.
@@ -56,7 +76,7 @@ impl From<Code> for Refused {
     }
 }
 
-/// Returns the reply with a result for each partition.
+/// Returns the reply with a result for each partition, or hangs up if the connection is an old one.
 pub(super) fn reply_with<N>(
     codes: ByPartition<Code, N>,
     response: fn(ByPartition<Code, N>) -> Response,
@@ -65,6 +85,7 @@ pub(super) fn reply_with<N>(
     if is_old { Reply::HANG_UP } else { response(codes).into() }
 }
 
+/// Does the same for a request with one result.
 fn reply_to<T>(result: Result<T, Refused>, response: fn(Result<T, Code>) -> Response) -> Reply {
     match result.map_err(|refused| refused.code) {
         Err(OLD_CONNECTION) => Reply::HANG_UP,
@@ -73,7 +94,7 @@ fn reply_to<T>(result: Result<T, Refused>, response: fn(Result<T, Code>) -> Resp
 }
 
 impl Client {
-    /// Checks that the client may use transactions. After this code, all clients give up at once.
+    /// Checks that the client may use transactions. All clients give up at once at this refusal.
     pub(super) fn allow_transactions(&self) -> Result<(), Refusal> {
         let what = format_args!("a request for a transaction");
         rights::allow(self.node(), &self.principal, Right::Append, Scope::Any, what)
@@ -86,6 +107,7 @@ impl Client {
         by.instance.ok_or(Code::InvalidProducerIdMapping)
     }
 
+    /// Submits one step for a transactional id of this client, and waits for its commit.
     async fn transact(&self, id: &str, step: TransactionStep) -> Result<Submitted, Refused> {
         let request = TransactionRequest { id: id.into(), step };
         let done = self.port.host.transact(self, self.node().client.clone(), request).await;
@@ -103,7 +125,8 @@ impl Client {
 
     /// Starts a new instance of a producer, or fences another client's if an operator means that.
     async fn init_instance(&self, client_id: &str, request: Init) -> Result<ProducerEpoch, Code> {
-        let Init { id, timeout, holds } = request;
+        // A producer that has an instance already names it, and asks for the next one.
+        let Init { id, timeout, holds: present_instance } = request;
         self.allow_transactions().map_err(|refusal| refusal.code)?;
         let asked = timeout.as_millis();
         let most = self.port.options.transaction_timeout_max.as_millis();
@@ -114,8 +137,13 @@ impl Client {
             ));
             return Err(Code::InvalidTransactionTimeout);
         }
-        let step = TransactionStep::Init { timeout, new_producer: random_u64() >> 2, holds };
-        if holds.is_none()
+        let step = TransactionStep::Init {
+            timeout,
+            new_producer: random_producer_id(),
+            holds: present_instance,
+        };
+        // Kafka's tools fence a producer with the request that it sends at its own start.
+        if present_instance.is_none()
             && let Some(target) = self.fencing_target(client_id, &id).await?
         {
             return self.fence(target, step).await;
@@ -128,13 +156,15 @@ impl Client {
         self.principal.may(Right::Operate, Scope::Cluster)
     }
 
+    /// Opens the sender's transaction unless it is open, and lets it write to these streams.
     async fn add(&self, by: &Transactor, streams: Vec<Name>) -> Result<(), Refused> {
         let instance = self.instance_of(by)?;
         let step = TransactionStep::Add(instance, self.connection, streams);
         self.transact(&by.id, step).await.map(drop)
     }
 
-    /// All partitions are added, or none.
+    /// Adds all partitions to the transaction, or none. If one is at fault, it gets its own code,
+    /// and the others get `OperationNotAttempted`.
     pub(super) async fn add_to_transaction(
         &self,
         by: &Transactor,
@@ -164,6 +194,8 @@ impl Client {
         reply_to(done.await, |result| Response::AddOffsetsToTxn(result.err().unwrap_or(Code::None)))
     }
 
+    /// Commits or aborts. With `raises_epoch`, which newer clients use, the producer gets its next
+    /// instance. The epoch then names the transaction, so the connection does not matter.
     pub(super) async fn end_transaction(
         &self,
         by: &Transactor,
@@ -173,7 +205,11 @@ impl Client {
         let done = async {
             let instance = self.instance_of(by)?;
             let step = if raises_epoch {
-                TransactionStep::EndEpoch { by: instance, commits, new_producer: random_u64() >> 2 }
+                TransactionStep::EndEpoch {
+                    by: instance,
+                    commits,
+                    new_producer: random_producer_id(),
+                }
             } else {
                 TransactionStep::End(instance, self.connection, commits)
             };

@@ -1,6 +1,6 @@
 //! The names by which Kafka's tools refer to transactional ids. Kafka has one namespace for them.
-//! Here each client has its own, and an operator sees them all. Where an id is ambiguous, its name
-//! is `ID#PRODUCER`.
+//! Here each client has its own, and an operator sees them all. Where an id is ambiguous, it has
+//! the *qualified* name `ID#PRODUCER`, with the number of its producer.
 
 use std::collections::BTreeMap;
 use std::slice;
@@ -18,10 +18,12 @@ pub(super) fn split_qualified(name: &str) -> Option<(&str, u64)> {
 
 /// The transactional ids that a client sees.
 pub(super) struct TransactionNames {
+    /// The client that looks at them.
     viewer: ClientName,
     /// Sorted by id. The last of equal ids is the viewer's, or else an open one, or else the most
     /// recent.
     all: Vec<TransactionInfo>,
+    /// The place in `all` of the id that has each producer id.
     index_by_producer: BTreeMap<u64, usize>,
 }
 
@@ -39,6 +41,7 @@ impl TransactionNames {
         &self.all
     }
 
+    /// Returns the ids with exactly this text, of which each client has one at most.
     pub(super) fn with_id(&self, id: &str) -> &[TransactionInfo] {
         let rest = &self.all[self.all.partition_point(|info| *info.id < *id)..];
         &rest[..rest.partition_point(|info| *info.id == *id)]
