@@ -1,5 +1,6 @@
-//! The subscriptions and assignments that classic consumers embed in their requests. Other members
-//! may send any bytes, which then name no partitions.
+//! The bytes that consumers embed in the requests of the *classic* protocol of groups, in which one
+//! member assigns the partitions. A *subscription* says what a member wants to read, and an
+//! *assignment* what it gets. Other members may send any bytes, which then name no partitions.
 //!
 //! ```text
 //!  subscription   version | topics | user data | from version 1 on: the partitions that it owns
@@ -47,14 +48,18 @@ pub fn owned(subscription: Bytes) -> Vec<(String, Vec<i32>)> {
 
 /// Returns an assignment without user data.
 pub fn encode_assignment(topics: &[(&str, Vec<i32>)]) -> Bytes {
-    let mut w = Writer::new(Api::SyncGroup, 0, false);
-    put_partitions(w.i16(0), topics).bytes(&[]);
+    let version = 0;
+    let is_flexible = false;
+    let mut w = Writer::new(Api::SyncGroup, 0, is_flexible);
+    put_partitions(w.i16(version), topics).bytes(&[]);
     w.out.into()
 }
 
 /// Returns a subscription without user data.
 pub fn encode_subscription(topics: &[&str], owned: &[(&str, Vec<i32>)]) -> Bytes {
-    let mut w = Writer::new(Api::JoinGroup, 0, false);
-    put_partitions(w.i16(1).array(topics, |w, name| w.string(name)).bytes(&[]), owned);
+    let version = 1;
+    let is_flexible = false;
+    let mut w = Writer::new(Api::JoinGroup, 0, is_flexible);
+    put_partitions(w.i16(version).array(topics, |w, name| w.string(name)).bytes(&[]), owned);
     w.out.into()
 }

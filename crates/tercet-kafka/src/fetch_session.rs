@@ -3,6 +3,9 @@
 //!
 //! A session is a cache of one connection. If it is gone, the client gets
 //! `FETCH_SESSION_ID_NOT_FOUND`, and names all its partitions again.
+//!
+//! A request's *epoch* is its number in the session: 0 asks for a new one, and -1 for none. `begin`
+//! completes a request with the partitions that it leaves out, and `end` shortens its response.
 
 use crate::data::{Answers, Fetch};
 use crate::{ByPartition, Code, ELEMENTS_MAX, TopicRef};
@@ -22,6 +25,7 @@ pub struct FetchSession {
 
 #[derive(Clone, Copy, Debug)]
 struct Cached {
+    /// The offset at which the client reads, and its limit in bytes.
     from: (i64, usize),
     /// The first, the stable and the end offset that the client knows.
     ends: Option<[u64; 3]>,
@@ -53,6 +57,7 @@ impl FetchSession {
             if request.session_epoch != 0 || count(&request.from) < PARTITIONS_MIN {
                 return Ok(None);
             }
+            // An id is a positive `i32`, because 0 stands for no session.
             let id = i32::try_from(random() >> 33).expect("it has 31 bits").max(1);
             return Ok(Some(Self { id, epoch: 0, topics: Vec::new() }));
         }
@@ -64,6 +69,7 @@ impl FetchSession {
         }
         session.forget(&request.forgotten);
         session.update(std::mem::take(&mut request.from));
+        // A client that changes between names and ids of topics must begin a new session.
         let is_id = |(topic, _): &(TopicRef, _)| matches!(topic, TopicRef::Id(_));
         if count(&session.topics) > ELEMENTS_MAX
             || session.topics.iter().any(|topic| is_id(topic) != request.has_ids)
@@ -107,6 +113,7 @@ impl FetchSession {
         if !new.is_empty() {
             self.topics.append(&mut new);
             self.topics.sort_by(|(a, _), (b, _)| a.cmp(b));
+            // A known topic with new partitions is in the list twice now. This joins the two.
             self.topics.dedup_by(|(topic, partitions), (kept_topic, kept)| {
                 let is_same = topic == kept_topic;
                 if is_same {

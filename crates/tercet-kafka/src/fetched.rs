@@ -2,8 +2,8 @@
 //! and new ones for all other records. In a backlog, small stored batches are joined.
 //!
 //! Many clients have hung at empty batches. So a new batch begins and ends with a record, whatever
-//! holes compaction has left around it. Only a marker takes a consumer past numbers that it must
-//! not see.
+//! holes compaction has left around it. Only a *marker*, the batch that ends a transaction in
+//! Kafka, takes a consumer past numbers that it must not see.
 
 use tercet_streams::format::kafka::{
     APPEND_TIME, BatchHead, BatchWriter, BorrowedRecord, CONTROL, HEAD_BYTES, TRANSACTIONAL,
@@ -30,6 +30,7 @@ pub fn encode_page(
     batches: &[StoredBatch],
     has_append_time: bool,
 ) {
+    // This only estimates the room: a record's lengths and numbers take about 16 bytes.
     let of_records = records.iter().map(|record| record.bytes() + 16).sum::<usize>();
     let of_batches = batches.iter().map(|batch| batch.sent().len()).sum::<usize>();
     out.reserve(HEAD_BYTES + of_records + of_batches);
@@ -38,6 +39,8 @@ pub fn encode_page(
         // Only the length counts in the budget of memory.
         return out.shrink_to_fit();
     }
+    // Each pass encodes the records before one stored batch, and then copies that batch. The last
+    // pass has no batch, and takes the remaining records.
     for stored in batches.iter().map(Some).chain([None]) {
         let end_seq = stored.map_or(u64::MAX, |stored| stored.seqs().start);
         while let Some(first) = records.first().filter(|first| first.seq < end_seq) {
@@ -65,6 +68,7 @@ pub fn encode_marker(out: &mut Vec<u8>, seq: u64) {
     writer.end(out, seq + 1, TRANSACTIONAL | CONTROL);
     // Some clients look for a marker only in a batch that has a producer.
     let head = BatchHead::of(&out[start..]).expect("it was just encoded");
+    // These are its id, its epoch, and no sequence.
     BatchHead { producer: (0, 0, -1), ..head }.seal(&mut out[start..]);
 }
 

@@ -1,4 +1,10 @@
-//! The frames of requests and responses, with their headers.
+//! The frames of requests and responses, with their headers:
+//!
+//! ```text
+//!  request    length | key of its kind | version | correlation id | client id | [tags] | body
+//!  response   length | correlation id | [tags] | body | [tags]
+//! ```
+//! Newer versions are *flexible*: they have shorter lengths, and *tags*, which are optional fields.
 
 use std::ops::RangeInclusive;
 
@@ -84,6 +90,7 @@ impl Response {
     pub fn encode_in_pieces(&self, to: &RequestHeader) -> Vec<Bytes> {
         let RequestHeader { api, version, correlation_id, .. } = *to;
         let mut w = Writer::new(api, version, api.is_flexible(version));
+        // `finish` replaces the 0 with the length.
         w.i32(0).i32(correlation_id);
         // A client reads this header before it knows which versions the node has. The body has its
         // own tagged fields.

@@ -6,6 +6,8 @@
 //!  batches   A   B   ✗B   B   ✓B   cut short
 //!  kept      A   ·   ·    B   ·               the next fetch begins at 10
 //! ```
+//! A and B are producers. ✗ and ✓ are *markers*: batches that abort and commit a transaction.
+//!
 //! No state is carried from one answer to the next. So a copy can go on at any offset.
 
 use std::collections::BTreeSet;
@@ -38,10 +40,13 @@ impl CommittedRecords {
     /// Filters the records of an answer to a fetch from `offset`. `aborted` has the producer and
     /// the first offset of each aborted transaction in it.
     pub fn of(mut records: Bytes, offset: u64, stable_offset: u64, aborted: &[(i64, i64)]) -> Self {
+        // The aborted transactions that have not begun yet, with the earliest at the end.
         let mut ahead = Vec::from_iter(aborted.iter().map(|&(producer, first)| (first, producer)));
         ahead.sort_unstable_by(|a, b| b.cmp(a));
         let all = records.clone();
+        // The ranges of bytes in `all` that are committed.
         let mut kept = Vec::new();
+        // The producers whose aborted transaction has begun, and has not reached its marker.
         let mut aborting = BTreeSet::new();
         let mut found =
             Self { batches: Bytes::new(), next_offset: offset, has_holes: false, obstacle: None };
@@ -60,6 +65,7 @@ impl CommittedRecords {
             if next_offset > stable_offset {
                 break;
             }
+            // Only the first batch may overlap what was read before.
             if found.next_offset > offset && first_offset < found.next_offset {
                 found.obstacle = Some((found.next_offset, ImportError::Corrupt));
                 break;
@@ -76,6 +82,7 @@ impl CommittedRecords {
             if next_offset <= offset {
                 continue;
             }
+            // Offsets are missing before this batch, or within it.
             found.has_holes |= first_offset > found.next_offset || head.count <= head.last_delta;
             found.next_offset = next_offset;
             let is_aborted = head.attributes & TRANSACTIONAL != 0 && aborting.contains(&producer);

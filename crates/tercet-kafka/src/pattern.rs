@@ -1,10 +1,16 @@
 //! The regular expressions of clients. They match whole names, in time that is linear in the name.
+//!
+//! A caller limits its work by the `cost` of a match, which grows with the states of the compiled
+//! pattern. The library does not tell their number. So `new` compiles with growing limits, and
+//! takes the first limit that fits as the number.
 
 use regex_lite::{Regex, RegexBuilder};
 
 use crate::code::{Code, Refusal};
 
 const TEXT_BYTES_MAX: usize = 1 << 10;
+/// The most states of a compiled pattern.
+const STATES_MAX: usize = 2048;
 /// The size of one state of a compiled pattern.
 const STATE_BYTES: usize = 32;
 
@@ -39,12 +45,12 @@ impl Pattern {
         };
         // Alone it must be valid, too, or `a)|(b` would escape the anchors.
         let text = unquoted(text);
-        compile(&text, 2048)?;
+        compile(&text, STATES_MAX)?;
         let whole = format!("^(?:{text})$");
         [32, 128, 512]
             .into_iter()
             .find_map(|states| compile(&whole, states).ok())
-            .map_or_else(|| compile(&whole, 2048), Ok)
+            .map_or_else(|| compile(&whole, STATES_MAX), Ok)
     }
 
     /// Returns whether it matches all of a name.

@@ -21,9 +21,13 @@ const REMEMBERED_MAX: usize = 1024;
 /// The batches of one connection.
 #[derive(Debug)]
 pub struct Pipeline {
+    /// The id of the connection.
     connection: u64,
+    /// The number of the next batch. A leader takes a batch only if it has appended the one before,
+    /// or if its number is 0.
     next_number: u64,
-    /// Each [`PlacedBatch`] holds a clone.
+    /// Whether a refusal has ended the connection. Each [`PlacedBatch`] holds a clone, so the count
+    /// of references shows whether any batch awaits its answer.
     has_failed: Arc<AtomicBool>,
 }
 
@@ -31,8 +35,9 @@ pub struct Pipeline {
 #[derive(Debug)]
 pub struct PlacedBatch {
     has_failed: Arc<AtomicBool>,
+    /// `None` unless its producer is idempotent.
     attempt: Option<SubmittedBatch>,
-    /// The records to name if the stream turns out to be compacted.
+    /// The places of its records without a key. A refusal names them if the stream is compacted.
     keyless: Vec<i32>,
 }
 
@@ -90,7 +95,7 @@ impl Pipeline {
     /// of the node.
     pub fn place(&mut self, request: &mut Request, term: u64) -> PlacedBatch {
         if self.has_failed.load(Ordering::Relaxed) {
-            // No leader admits a batch after a number that is left out.
+            // This leaves a number out on purpose: no leader admits a batch after such a gap.
             self.next_number += 1;
         } else if Arc::strong_count(&self.has_failed) == 1 {
             // All are answered, so a leader that does not know the connection may take this one.

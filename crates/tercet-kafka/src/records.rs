@@ -1,5 +1,9 @@
 //! The batch of a producer: its limits, its sequence, and the codes with which it is refused. The
 //! streams store such batches, so their format is in [`tercet_streams::format::kafka`].
+//!
+//! The check has two steps. `RawBatch::new` checks the head and the checksum, which is cheap.
+//! `RawBatch::check` decompresses the records, so the caller reserves memory between the two. A
+//! *sequence* numbers the records of an idempotent producer, so that a repeated batch is known.
 
 use bytes::Bytes;
 use tercet_streams::format::kafka::{
@@ -88,6 +92,7 @@ impl RawBatch {
         }
         let is_transactional = head.attributes & TRANSACTIONAL != 0;
         let (producer, epoch, first) = head.producer;
+        // A negative number stands for none, and does not convert.
         let sequence = match (producer.try_into(), epoch.try_into(), first.try_into()) {
             (Ok(producer), Ok(epoch), Ok(first)) => Some(Sequence { producer, epoch, first }),
             (Ok(_), ..) => {

@@ -1,9 +1,14 @@
-//! The ids of topics: eight bytes of the generation's cluster id, and then the id of the stream of
-//! partition 0. So clients notice a topic that was created again, restored or recovered.
+//! The ids of topics in Kafka's protocol, which have 16 bytes:
+//!
+//! ```text
+//!  0 | the first 62 bits of the cluster's id | 1 | the id of the stream of partition 0 (64 bits)
+//! ```
+//! A restore or a recovery begins a new *generation* of the cluster, with another id. So clients
+//! notice a topic that was created again, restored or recovered.
 
 use crate::TopicId;
 
-/// The ids of the topics of one generation.
+/// The ids of the topics of one generation. It holds their common first half, followed by zeros.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TopicIds(u128);
 
@@ -22,6 +27,7 @@ impl TopicIds {
     /// Returns the id of the stream of partition 0, or `None` if the topic is not of this
     /// generation.
     pub fn stream_id(self, id: TopicId) -> Option<u64> {
+        // The result fits into 64 bits only if the first halves are equal.
         (id.0 ^ self.0).try_into().ok()
     }
 }

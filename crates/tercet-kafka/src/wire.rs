@@ -1,4 +1,6 @@
-//! The primitive types: big-endian integers, strings, bytes and arrays.
+//! Reads and writes the primitive types of Kafka's protocol: big-endian integers, strings, bytes
+//! and arrays. A `Reader` and a `Writer` know the version of their message, so that one function
+//! can handle all versions of a request.
 //!
 //! From some version on, each message has the flexible encoding (KIP-482). There a length is a
 //! varint of the length plus one, and each structure ends with tagged fields. A reader skips these
@@ -59,6 +61,7 @@ pub struct Reader {
     pub version: i16,
     pub(crate) is_flexible: bool,
     rest: Bytes,
+    /// How many more elements its arrays may have in all.
     elements_left: usize,
 }
 
@@ -261,6 +264,7 @@ impl Writer {
 
     /// Begins the frame of a request, with its header.
     pub fn request(key: i16, version: i16, is_flexible: bool, number: i32, client: &str) -> Self {
+        // The kind only chooses the codes of a response, so any will do here.
         let mut w = Self::new(Api::ApiVersions, version, false);
         // The name of the client keeps the older encoding.
         w.i32(0).i16(key).i16(version).i32(number).string(client).is_flexible = is_flexible;
@@ -314,7 +318,7 @@ impl Writer {
         self
     }
 
-    /// Ends a structure.
+    /// Ends a structure. In the flexible encoding, this says that it has no tagged fields.
     pub fn tags(&mut self) -> &mut Self {
         if self.is_flexible { self.i8(0) } else { self }
     }

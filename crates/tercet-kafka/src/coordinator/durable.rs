@@ -4,7 +4,11 @@
 //! ```text
 //!  committed  ≤  the revision of the store in flight  ≤  group.revision
 //! ```
-//! One store is in flight at a time, and takes all changes up to its start.
+//! A group's *revision* counts its changes. A *store* appends the whole group to the log. One is in
+//! flight at a time, and takes all changes up to its start.
+//!
+//! The *fence* is the generation with which the log accepts commits of offsets. A commit that came
+//! before the store of a new fence would be refused, so it is deferred. `W` is a client that waits.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -96,6 +100,7 @@ pub(super) struct Durable<W> {
     pub(super) group: Option<LiveGroup<W>>,
     /// The attempts to load the group, and after that the attempts to store it.
     attempts: Attempts,
+    /// When a load first found the record of the members unreadable.
     unreadable_since: Option<Duration>,
     /// The latest revision that the log is known to hold.
     committed: u64,
@@ -113,6 +118,7 @@ pub(super) struct Durable<W> {
     deferred: Vec<WaitingCall<W>>,
     /// The answers that wait for a revision, in order.
     held: VecDeque<HeldAnswer<W>>,
+    /// The time until which it stays in memory even without members. See `LINGER`.
     lingers_until: Duration,
 }
 
@@ -181,8 +187,8 @@ impl<W> Durable<W> {
         let call = &waiting.call;
         let is_consumer = group.state == GroupState::Consumer;
         let is_commit = matches!(call.ask, Ask::Commit(..) | Ask::CommitPending(..));
-        // The fence of a consumer group may rise all the time. So its commits follow the last store
-        // without waiting.
+        // In the consumer protocol the fence may rise all the time, so a commit cannot wait for it.
+        // It takes the fence of the latest store instead, which reaches the log before it.
         let fence_ahead = self.sent_fence.filter(|_| is_consumer && is_commit);
         match group.decide(call, step.shared) {
             CallDecision::Answer(answer) => {
@@ -390,6 +396,7 @@ impl<W> Durable<W> {
         let group = self.group.as_mut().expect("the group is loaded");
         let revision = group.revision;
         assert!(self.committed <= self.sent && self.sent <= revision);
+        // An answer with an earlier deadline than this one has waited.
         let deadline = step.shared.now + WAIT_MAX;
         for NewAnswer { waiter, member, answer } in group.answers.drain(..) {
             self.held.push_back(HeldAnswer { waiter, member, answer, revision, deadline });

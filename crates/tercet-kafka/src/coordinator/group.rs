@@ -8,10 +8,13 @@
 //!    └─ nobody is left ───┘   └──────────────────────────────┴───────────────────────────┘
 //!                               a member joins, changes, leaves or falls silent
 //! ```
-//! The coordinator only gathers the members of each generation. One of them, the group's leader,
-//! assigns the partitions. `join.rs` has the way into a generation, and `offsets.rs` the rules for
-//! commits. That is the classic protocol. In the state `Consumer`, the rules of `consumer/` apply
-//! instead.
+//! One way round is a *rebalance*, and begins a new *generation*. The coordinator only gathers its
+//! members. One of them, the group's leader, assigns the partitions, and each asks for its own with
+//! a *sync*. `join.rs` has the way into a generation, and `offsets.rs` the rules for commits. That
+//! is the *classic* protocol. In the state `Consumer`, the rules of `consumer/` apply instead.
+//!
+//! A *static* member has a name, its *instance*, by which it keeps its place when it restarts.
+//! `W` is a client that waits for an answer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -60,13 +63,18 @@ pub(super) struct LiveGroup<W> {
     /// These two are empty, except in the state `Consumer`.
     pub(super) assignment: Assignment,
     pub(super) target: TargetWork,
+    /// What the members are, such as `consumer`.
     pub(super) protocol_type: String,
+    /// The way in which the partitions are assigned, such as `range`.
     pub(super) protocol: String,
+    /// The id of the member that assigns.
     pub(super) leader: String,
-    /// The name of the client that has joined last under this leader.
+    /// The name of the client that has joined last since this node leads.
     pub(super) owner: String,
     pub(super) members: BTreeMap<String, GroupMember<W>>,
+    /// Counts over `members`, which each change of them keeps up to date.
     pub(super) totals: Totals,
+    /// The rank of the next new member.
     pub(super) next_rank: u64,
     pub(super) departures: Option<Departures>,
     /// The ids that were given to clients which have not joined with them yet. They are
@@ -395,6 +403,7 @@ impl<W> LiveGroup<W> {
         if let Err(answer) = self.accept_sync(now, request, memory) {
             return self.answers.push(NewAnswer { waiter, member: Some(id), answer });
         }
+        // A member has one waiting request, so an earlier one is answered first.
         self.answer(now, &id, GroupAnswer::Refused(Code::RebalanceInProgress));
         self.wait(&id, waiter);
         let synced = |group: &Self, _: &str, member: &GroupMember<W>| {

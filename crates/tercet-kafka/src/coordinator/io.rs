@@ -1,4 +1,8 @@
-//! The inputs and the outputs of the coordinator.
+//! The inputs and the outputs of the coordinator of groups, which does no I/O by itself.
+//!
+//! A client's request comes in as a `GroupCall`. All that the coordinator wants done goes out as a
+//! `CoordinatorOutput`: an answer, or a read or a write of the log. An output whose result comes
+//! back as a further input has a ticket, by which the two are matched.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -51,6 +55,7 @@ impl Rights {
         let Some(topic) = topics.into_iter().find(|topic| !self.may_read(topic)) else {
             return Ok(());
         };
+        // No valid name in Kafka is longer.
         let topic = &topic[..topic.floor_char_boundary(249)];
         Err(code.because(format!("this client may not read the topic {topic:?}: see tercet token")))
     }

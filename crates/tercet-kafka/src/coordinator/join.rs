@@ -1,5 +1,12 @@
 //! How a member gets into a generation: who is admitted, when the others must join again, and when
 //! the next generation begins.
+//!
+//! A *generation* is one set of members with one division of the partitions. `admit` makes a client
+//! a member, which then waits. `advance` begins the next generation when all members wait, or the
+//! time is up: it chooses a leader and a *protocol* (a way to assign), and answers them all.
+//!
+//! A *newcomer* has been in no generation yet. A *static* member has a name, its *instance*, by
+//! which it takes its own place again after a restart, often without a new generation.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -31,7 +38,9 @@ pub(super) struct Applicant {
     /// The bytes of the group's own texts. Each member is charged for them, because they may be
     /// long.
     group_bytes: usize,
+    /// Whether a new member first gets its id in a refusal, and then joins with it.
     requires_known_id: bool,
+    /// Whether its client can be told that it leads, and yet must not assign.
     may_skip_assignment: bool,
 }
 
@@ -111,7 +120,7 @@ impl<W> LiveGroup<W> {
     }
 
     /// Makes a client a member that waits for the next generation, or returns the answer that it
-    /// gets instead.
+    /// gets instead. So an `Err` need not be a refusal: it may have the present generation.
     fn admit(
         &mut self,
         mut applicant: Applicant,
@@ -315,6 +324,8 @@ impl<W> LiveGroup<W> {
     pub(super) fn advance(&mut self, now: Duration) {
         self.convert_to_classic(now);
         let GroupState::Preparing { earliest, deadline } = self.state else { return };
+        // A group that was empty waits until `earliest`. Any other waits for the clients that have
+        // got an id, and have not joined with it yet.
         let is_complete = self.totals.waiting == self.members.len()
             && earliest.map_or(self.pending.is_empty(), |earliest| now >= earliest);
         if now >= deadline {
@@ -365,6 +376,7 @@ impl<W> LiveGroup<W> {
         let mut joined: Vec<_> =
             self.members.iter().filter(|(_, member)| member.waiter.is_some()).collect();
         joined.sort_by_key(|(id, member)| (**id != self.leader, member.rank));
+        // Members with the same rights would get the same result, so only the first is tried.
         let mut tried = BTreeSet::new();
         joined.retain(|&(_, member)| tried.insert(&member.profile.rights.prefixes));
         let found =

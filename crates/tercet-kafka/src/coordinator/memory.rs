@@ -1,5 +1,5 @@
-//! The limit on the memory of all members. They keep it for long, so it is apart from that for
-//! requests.
+//! Limits the memory that the members of all groups take in the coordinator. They keep it for long,
+//! so it is counted apart from the memory for requests.
 //!
 //! A client with a name must leave as much free as it uses, so it cannot take the room of the
 //! others.
@@ -13,7 +13,9 @@ pub const MEMORY_BYTES: usize = 16 << 20;
 
 #[derive(Default, Debug)]
 pub(crate) struct GroupMemory {
+    /// The bytes of all charges.
     total: Arc<AtomicUsize>,
+    /// The bytes of each client, by its name. Anonymous clients share the empty name.
     shares: BTreeMap<String, Arc<AtomicUsize>>,
 }
 
@@ -38,6 +40,7 @@ impl GroupMemory {
         replaced: Option<&MemoryCharge>,
     ) -> Option<MemoryCharge> {
         let new = self.take_anyway(name, bytes);
+        // The replaced charge makes room only if it is the same client's.
         let freed = replaced.filter(|old| Arc::ptr_eq(&old.share, &new.share));
         let freed = freed.map_or(0, |old| old.bytes);
         let kept_free = if name.is_empty() { 0 } else { new.share.load(Relaxed) - freed };

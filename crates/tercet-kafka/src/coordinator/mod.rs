@@ -16,7 +16,10 @@
 //!
 //! Heartbeats are not stored. Instead each member gets a whole session timeout when its group is
 //! loaded. The members that leave a large group during a rebalance are stored in batches, after
-//! their answers (`Group::depart`).
+//! their answers (`LiveGroup::depart`).
+//!
+//! A new leader *discovers* which groups have members, and *loads* each from the log. After a
+//! change it *stores* the group there. A *write* is a permitted change of a group's offsets.
 
 mod consumer;
 mod durable;
@@ -278,6 +281,7 @@ impl<W> Coordinator<W> {
         let group = self.term.as_ref().and_then(|term| term.groups.get(name)?.group.as_ref());
         group.map_or(0, |group| {
             // A description names a topic again for each of its members.
+            // Each mention takes about 96 bytes besides the name.
             let named = group.assignment.topics.values().map(|(name, slots)| {
                 (96 + name.as_str().len()) * slots.len().min(group.members.len())
             });
@@ -289,6 +293,7 @@ impl<W> Coordinator<W> {
         })
     }
 
+    /// Advances the coordinator's own clock, which leaves out the pauses of the process.
     fn pass_time(&mut self, now: Duration) {
         self.shared.now += now.saturating_sub(self.last_input).min(GAP_MAX);
         self.last_input = self.last_input.max(now);

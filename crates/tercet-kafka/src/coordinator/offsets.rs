@@ -1,5 +1,8 @@
-//! The rules for changing the offsets of a group. Each function returns the topics that must be
-//! left out.
+//! Decides whether a client may commit or delete the offsets of a group, or delete the group.
+//!
+//! A *generation* numbers one division of the partitions among the members. A member commits with
+//! its generation, and any other client with a negative one. A commit is *pending* if it belongs to
+//! a transaction. Each function refuses the whole change, or returns the topics to leave out of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -35,20 +38,23 @@ impl<W> LiveGroup<W> {
         if self.state == GroupState::Empty && self.generation == 0 {
             return Err(GroupAnswer::Refused(Code::IllegalGeneration));
         }
+        // A member of the newer consumer protocol has an epoch of its own in place of a generation.
         if self.is_consumer(&of.member.id) {
             return self
                 .allow_consumer_commit(of, topic_ids, streams)
                 .map_err(GroupAnswer::Refused);
         }
+        // This checks that the sender is a member of this generation, and renews its session.
         let profile = &self.hear(now, of).map_err(GroupAnswer::Refused)?.profile;
-        // An id that is too low comes from a catalog that lags, and the log refuses it.
+        // A topic was created again if its id is higher than when the member joined. A lower id
+        // comes from a catalog that lags, and the log refuses it.
         let is_recreated = |(topic, id): &(&String, &u64)| profile.had_older(topic, **id);
         // This code makes clients drop their positions and join again. After
         // UNKNOWN_TOPIC_OR_PARTITION, Java's would repeat the commit for five minutes instead.
         let refused: BTreeMap<_, _> = (topic_ids.iter().filter(is_recreated))
             .map(|(topic, _)| (topic.clone(), Code::IllegalGeneration))
             .collect();
-        // Producers do not expect this code.
+        // A pending commit is excepted, because producers do not expect this code.
         if self.state == GroupState::Completing && !is_pending {
             return Err(GroupAnswer::Refused(Code::RebalanceInProgress));
         }

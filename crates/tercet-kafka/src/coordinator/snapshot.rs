@@ -1,5 +1,5 @@
-//! The members of a group as they are stored. The catalog holds the generation and the type of the
-//! protocol.
+//! The members of a Kafka group as they are stored in the log, so that the next leader can go on
+//! with them. The catalog holds the generation and the type of the protocol.
 //!
 //! ```text
 //!  snapshot   version u8 = 1 | cluster generation u64 | phase u8 | protocol | leader | list of members

@@ -1,5 +1,8 @@
 //! Counts and indexes over the members of a group, so that the request of one need not look at all
 //! others.
+//!
+//! Each number is a sum over the members. So the group calls `add` when it inserts a member, and
+//! `subtract` when it takes one out.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,12 +12,13 @@ use super::group::GroupMember;
 pub(super) struct Totals {
     /// The size of the members' profiles.
     pub(super) bytes: usize,
+    /// The number of members that have been in no generation yet.
     pub(super) newcomers: usize,
     /// The number of members that speak the classic protocol.
     pub(super) classic: usize,
     /// The number of members that wait for an answer.
     pub(super) waiting: usize,
-    /// The id of each static member, by its instance.
+    /// The id of each static member, by its instance: the name that it keeps when it restarts.
     pub(super) instances: BTreeMap<String, String>,
     /// The number of members that know each protocol.
     pub(super) protocols: BTreeMap<String, usize>,
@@ -37,6 +41,7 @@ impl Totals {
         self.change(id, member, |total, part| total - part);
     }
 
+    /// Adds a member's part to each number, or subtracts it, as `apply` does.
     fn change<W>(&mut self, id: &str, member: &GroupMember<W>, apply: fn(usize, usize) -> usize) {
         self.bytes = apply(self.bytes, member.profile.bytes(id));
         self.newcomers = apply(self.newcomers, member.is_newcomer.into());

@@ -1,4 +1,5 @@
-//! Finds all offsets of an entry that share the reason for which the log has refused it.
+//! A group commits its offsets in many streams with one entry, which the log takes or refuses as a
+//! whole. This finds the *culprits*: all offsets that share the reason for the refusal.
 //!
 //! The log names only the first. To leave them out one by one, a commit for n partitions would take
 //! n attempts.
@@ -36,6 +37,8 @@ impl RefusedEntry {
         self.offsets.keys().cloned().collect()
     }
 
+    /// Returns whether the reason holds for one offset. Two reasons can: it lies beyond the end of
+    /// its stream, or the table of offsets has no room for it.
     fn applies_to(&self, catalog: &Catalog, stream: &Name, new: &CommittedOffset) -> bool {
         if let StreamRefusal::Future { .. } = self.why {
             let end = catalog.id_of(stream.as_str()).and_then(|id| catalog.next_seq_of(id));

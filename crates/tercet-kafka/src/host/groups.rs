@@ -1,5 +1,10 @@
 //! The requests about the members of groups. Each becomes a call of the coordinator, with the
 //! client's rights and what the catalog says.
+//!
+//! The catalog has a group as a *consumer*: a name with offsets, which readers of other protocols
+//! and queues have, too. `InLog` says whether it has this name, and whether the client may see it.
+//! A group speaks the *classic* protocol, in which a member assigns the partitions, or the
+//! *consumer* protocol, in which the coordinator does, and so must see the topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,6 +33,7 @@ pub fn in_log(consumer: Option<ConsumerInfo<'_>>, rights: &Rights) -> InLog {
     let readable = || consumer.streams().filter(|(stream, _)| rights.may_read(stream.split().0));
     // A consumer that is in use keeps a deleted group of its name from being swept.
     let exists = |group: GroupInfo| group.members.is_some() || consumer.streams().next().is_none();
+    // Each stream comes with whether a Kafka group may have committed its offset.
     let is_of_group = |(_, is_of_group)| is_of_group;
     if consumer.streams().any(is_of_group) && !readable().any(is_of_group) {
         InLog::Foreign
@@ -139,7 +145,10 @@ impl<N: HostNode> Host<N> {
         mut joiner: Joiner,
         mut new_id: impl FnMut() -> String,
     ) -> GroupAnswer {
-        let in_log = match self.look_for_member(client, &joiner.request.group, true, false).await {
+        let is_linearizable = true;
+        let is_consumer = false;
+        let group = &joiner.request.group;
+        let in_log = match self.look_for_member(client, group, is_linearizable, is_consumer).await {
             Ok(catalog) => {
                 let with_id = |topic: String| catalog.id_of(&topic).map(|id| (topic, id));
                 joiner.topic_ids =
@@ -183,7 +192,8 @@ impl<N: HostNode> Host<N> {
     ) -> GroupAnswer {
         let ConsumerHeartbeat { of, topics, pattern, .. } = &from.request;
         let subscribes = topics.is_some() || pattern.is_some();
-        let catalog = match self.look_for_member(client, &of.group, subscribes, true).await {
+        let is_consumer = true;
+        let catalog = match self.look_for_member(client, &of.group, subscribes, is_consumer).await {
             Ok(catalog) => catalog,
             Err(code) => return GroupAnswer::Refused(code),
         };
@@ -195,7 +205,8 @@ impl<N: HostNode> Host<N> {
         if is_share && let Some(topic) = topics.iter().flatten().find(|topic| !reach.has(topic)) {
             return GroupAnswer::Denied(out_of_reach(topic));
         }
-        // The times that a neighbour has stored under this name are not for this member.
+        // Settings hold only for the topics that their author may read: their reach. So a client
+        // with other topics cannot set the times of this member.
         if reach.meets(&client.rights().prefixes) {
             let time = |name| settings.get(name)?.parse().ok().map(Duration::from_millis);
             let timeout = time(if is_share { SHARE_SESSION_TIMEOUT } else { SESSION_TIMEOUT.0 });
@@ -230,7 +241,8 @@ impl<N: HostNode> Host<N> {
         (group, kind): (&str, GroupKind),
     ) -> Result<ConsumerGroupDescription, Code> {
         let is_share = kind == GroupKind::Share;
-        let catalog = self.look_for_member(client, group, true, is_share).await?;
+        let is_linearizable = true;
+        let catalog = self.look_for_member(client, group, is_linearizable, is_share).await?;
         let in_log = in_log(catalog.consumer(group), &client.rights());
         drop(catalog);
         let ask = || if is_share { Ask::DescribeShare } else { Ask::DescribeConsumers };
@@ -255,7 +267,8 @@ impl<N: HostNode> Host<N> {
             let consumer = catalog.consumer(&name);
             (in_log(consumer, rights), consumer.map(protocol_type).unwrap_or_default())
         };
-        let (in_log, protocol_type) = self.find(client, true, look).await?;
+        let is_linearizable = true;
+        let (in_log, protocol_type) = self.find(client, is_linearizable, look).await?;
         let answer = self.repeat(client, group, in_log, || Ask::Describe).await;
         let GroupAnswer::Described(found) = answer else {
             return Err(refusal_code(client, group, answer));

@@ -5,6 +5,9 @@
 //!  change_offsets, transact ───►│ Coordinator, retries │◄─ leadership, time ──│ Node │
 //!                               └──────────────────────┘                      └──────┘
 //! ```
+//! The coordinator does no I/O. `step` gives it an input, and `act` carries out each output: it
+//! answers a client, *loads* a group from the log, *stores* one there, or *writes* offsets.
+//!
 //! A mutex guards the coordinator. Stores and writes are submitted under it, so they reach the log
 //! in its order.
 
@@ -36,6 +39,7 @@ use crate::{Code, Failure};
 /// The most groups that are read at once. A new leader may have thousands.
 pub const LOADS_MAX: usize = 64;
 /// The number of failures after which a store is logged. Its backoff has then outlasted a transfer.
+/// It is logged again after each 64 further ones.
 const LOGGED_FAILURES: u32 = 6;
 
 /// The coordinator of one node, with all that it asks of the log.
@@ -48,6 +52,7 @@ pub struct Host<N> {
 #[derive(Debug)]
 struct HostState {
     coordinator: Coordinator<CallWaiter>,
+    /// The number of calls so far. The simulator's checks know a call by its number.
     calls: u64,
     /// The groups that wait to be read.
     loads: VecDeque<Load>,
@@ -66,6 +71,7 @@ struct Load {
 struct CallWaiter {
     number: u64,
     reply: oneshot::Sender<CallOutcome>,
+    /// The change of offsets that is submitted if the coordinator permits it.
     write: Option<Box<offsets::OffsetWrite>>,
 }
 
@@ -171,12 +177,14 @@ impl<N: HostNode> Host<N> {
     /// commit only once.
     async fn settles_as_leader(&self) -> bool {
         if self.term().is_none() {
-            let _ = self.node.inspect(true, |_| ()).await;
+            // A linearizable read waits for the end of an election.
+            let is_linearizable = true;
+            let _ = self.node.inspect(is_linearizable, |_| ()).await;
         }
         self.term().is_some()
     }
 
-    /// A client may have gone away, so nobody need take its outcome.
+    /// Carries out one output. A client may have gone away, so a reply may find no receiver.
     fn act(self: &Arc<Self>, state: &mut HostState, output: CoordinatorOutput<CallWaiter>) {
         match output {
             CoordinatorOutput::Respond(waiter, answer) => {
@@ -259,7 +267,8 @@ impl<N: HostNode> Host<N> {
                 catalog.consumers().filter(|consumer| consumer.group().is_some_and(has_members));
             groups.map(|consumer| consumer.name.to_string()).collect()
         };
-        let names = self.node.inspect(true, with_members).await.ok();
+        let is_linearizable = true;
+        let names = self.node.inspect(is_linearizable, with_members).await.ok();
         self.step(|state, now| state.coordinator.discovered(now, ticket, names));
     }
 
@@ -277,8 +286,11 @@ impl<N: HostNode> Host<N> {
     /// Nothing can change between the two reads, because only the coordinator that waits for them
     /// stores members.
     async fn read_group(&self, name: String) -> Result<Loaded, Unavailable> {
-        let found =
-            self.node.inspect(true, move |catalog| catalog.consumer(&name)?.group()).await?;
+        let is_linearizable = true;
+        let found = self
+            .node
+            .inspect(is_linearizable, move |catalog| catalog.consumer(&name)?.group())
+            .await?;
         let Some(GroupInfo { generation, kind, protocol_type, members, .. }) = found else {
             return Ok(Loaded::Missing);
         };

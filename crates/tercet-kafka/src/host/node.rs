@@ -1,5 +1,6 @@
-//! The traits by which a [`Host`](super::Host) reaches its node. The server and the simulator each
-//! implement them.
+//! The traits by which a [`Host`](super::Host) reaches its node and its clients. A host runs the
+//! coordinator of Kafka's groups, and has no clock, tasks or log of its own. The server and the
+//! simulator each implement these traits, so both run the same host.
 
 use std::fmt::Display;
 use std::time::Duration;

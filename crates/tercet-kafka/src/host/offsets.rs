@@ -3,6 +3,9 @@
 //! A change needs the coordinator's permit. It is repeated while this node leads, also if its
 //! outcome is unknown, because storing an offset twice does no harm. In a transaction it takes the
 //! same way, and waits there for the commit.
+//!
+//! One *attempt* reads its facts from the catalog, asks for the permit, and submits one entry or
+//! several. A stream that is refused moves from `left` to `failed`, and the rest is tried again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -62,7 +65,9 @@ pub struct InTransaction {
 pub struct OffsetChange {
     group: ConsumerName,
     purpose: OffsetPurpose,
+    /// The offsets that are neither stored nor refused yet.
     left: BTreeMap<Name, CommittedOffset>,
+    /// The streams that are refused, each with its code.
     failed: BTreeMap<Name, Code>,
 }
 
@@ -155,7 +160,8 @@ impl OffsetChange {
             let positions =
                 || consumer.iter().flat_map(|own| own.streams()).map(|(stream, _)| stream);
             let may_read = |stream: &Name| rights.may_read(stream.split().0);
-            // A client deletes no offsets that it may not read.
+            // A client deletes no offsets that it may not read. And before cluster version 4, the
+            // catalog has no groups that could be deleted whole.
             let is_piecewise = deletes && !(catalog.is_extended() && positions().all(may_read));
             CatalogFacts {
                 in_log: in_log(consumer, rights),
@@ -413,7 +419,10 @@ impl<N: HostNode> Host<N> {
             why: why.clone(),
         };
         // The log refuses only on a state that is committed, and a linearizable look sees that.
-        for stream in self.find(client, true, move |catalog, _| refused.culprits(catalog)).await? {
+        let is_linearizable = true;
+        for stream in
+            self.find(client, is_linearizable, move |catalog, _| refused.culprits(catalog)).await?
+        {
             change.left.remove(&stream);
             change.failed.insert(stream, failure.coordinator_code());
         }

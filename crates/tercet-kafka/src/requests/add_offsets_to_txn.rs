@@ -1,5 +1,7 @@
 //! Lets a transaction move the offsets of a group. The response says whether the transaction is
 //! open.
+//!
+//! The number in `throttle` is the first version of the message that has the field.
 
 use super::Request;
 use crate::code::Code;

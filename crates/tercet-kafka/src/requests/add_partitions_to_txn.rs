@@ -1,12 +1,15 @@
 //! Lets a transaction write to partitions. The response has the result for each partition. Only
 //! brokers send versions after 3.
+//!
+//! The number in `throttle` is the first version of the message that has the field.
 
 use super::Request;
 use crate::code::Code;
 use crate::transactions::Transactor;
 use crate::wire::{ByPartition, Reader, Writer};
 
-/// As in Java's `TransactionManager`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `TransactionManager`.
 pub(super) const CODES: &[Code] = &[
     Code::NotCoordinator,
     Code::CoordinatorNotAvailable,

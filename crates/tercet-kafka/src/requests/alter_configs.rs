@@ -1,11 +1,14 @@
 //! Changes settings, in either of the two ways. The response has the result for each resource.
+//!
+//! The number in `throttle` is the first version of the message that has the field.
 
 use super::Request;
 use crate::admin::{Changes, Resource, SettingEdit, decode_edits};
 use crate::code::{Code, Refusal};
 use crate::wire::{Reader, Writer};
 
-/// As in Java's `KafkaAdminClient`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `KafkaAdminClient`.
 pub(super) const CODES: &[Code] = &[
     Code::NotController,
     Code::RequestTimedOut,

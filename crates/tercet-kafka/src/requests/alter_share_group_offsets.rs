@@ -1,4 +1,6 @@
 //! Lets a share group without members begin again at these offsets.
+//!
+//! The number in `throttle` is the first version of the message that has the field.
 
 use super::Request;
 pub(super) use super::describe_share_group_offsets::CODES;

@@ -1,11 +1,14 @@
 //! Asks for the versions of the requests, and for the features of the cluster. From version 5 on,
 //! the request may name the cluster that the client expects.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use super::{Api, Request};
 use crate::code::Code;
 use crate::wire::{Reader, Writer};
 
-/// As in Java's `NetworkClient`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `NetworkClient`.
 pub(super) const CODES: &[Code] = &[Code::UnsupportedVersion, Code::RebootstrapRequired];
 
 /// A feature of the cluster, which has one of a range of levels.
@@ -50,7 +53,10 @@ pub(super) fn encode<'w>(w: &'w mut Writer, code: &Code, cluster_version: &u32) 
     // Clients of version 3 fail at a range that begins with 0.
     let is_understood = |feature: &KafkaFeature| w.version >= 4 || feature.lowest > 0;
     let supported = Vec::from_iter(FEATURES.into_iter().filter(is_understood));
-    w.i8(3)
+    // The tagged fields have the supported features, the epoch of the levels, and the levels that
+    // are in force, each as a range of one.
+    let tagged_fields = 3;
+    w.i8(tagged_fields)
         .tagged(0, |w| {
             w.structs(&supported, |w, feature| {
                 w.string(feature.name).i16(feature.lowest).i16(feature.highest)

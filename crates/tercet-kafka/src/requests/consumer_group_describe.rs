@@ -1,5 +1,7 @@
 //! Asks for the members of groups of the consumer protocol. Version 1 adds the protocol of each
 //! member.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use tercet_streams::Name;
 
@@ -10,7 +12,8 @@ use crate::code::{Code, code_of};
 use crate::groups::MemberId;
 use crate::wire::{Reader, Writer};
 
-/// As in Java's `DescribeConsumerGroupsHandler`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `DescribeConsumerGroupsHandler`.
 pub(super) const CODES: &[Code] = &[
     Code::NotCoordinator,
     Code::CoordinatorNotAvailable,

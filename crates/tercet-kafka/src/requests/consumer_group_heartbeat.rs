@@ -1,5 +1,7 @@
 //! Joins a group of the consumer protocol, stays in it, or leaves it. The response has the member's
 //! epoch and partitions. Version 1 adds patterns, and lets the member choose its id.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use std::time::Duration;
 
@@ -9,7 +11,8 @@ use crate::code::{Code, Refusal};
 use crate::groups::{MemberId, Membership, Partitions};
 use crate::wire::{Reader, Writer};
 
-/// As in Java's `AbstractHeartbeatRequestManager`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `AbstractHeartbeatRequestManager`.
 pub(super) const CODES: &[Code] = &[
     Code::NotCoordinator,
     Code::CoordinatorNotAvailable,

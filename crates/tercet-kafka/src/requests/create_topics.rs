@@ -1,12 +1,15 @@
 //! Creates topics. The response has the result for each topic.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use super::Request;
 use crate::admin::{Changes, Setting, SettingEdit, decode_edits};
 use crate::code::{Code, Refusal};
 use crate::wire::{Reader, TopicId, Writer};
 
-/// As in Java's `KafkaAdminClient`. It retries `NotController`, and hands the others to the
-/// program.
+/// The errors that clients expect in the response.
+/// They are those of Java's `KafkaAdminClient`. It retries `NotController`, and hands the others to
+/// the program.
 pub(super) const CODES: &[Code] = &[
     Code::NotController,
     Code::RequestTimedOut,

@@ -1,10 +1,13 @@
 //! Deletes the offsets of groups. The response has the result for each group.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use super::Request;
 use crate::code::Code;
 use crate::wire::{Reader, Writer};
 
-/// As in Java's `DeleteConsumerGroupsHandler`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `DeleteConsumerGroupsHandler`.
 pub(super) const CODES: &[Code] = &[
     Code::NotCoordinator,
     Code::CoordinatorNotAvailable,

@@ -1,11 +1,14 @@
 //! Deletes the records before an offset, or all with -1. The response has the first offset that is
 //! left in each partition.
+//!
+//! The number in `throttle` is the first version of the message that has the field.
 
 use super::Request;
 use crate::code::{Code, Refusal};
 use crate::wire::{ByPartition, Reader, Writer};
 
-/// As in Java's `DeleteRecordsHandler`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `DeleteRecordsHandler`.
 pub(super) const CODES: &[Code] = &[
     Code::NotLeaderOrFollower,
     Code::RequestTimedOut,

@@ -1,10 +1,13 @@
 //! Deletes topics. The response has the result for each topic.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use super::Request;
 use crate::code::{Code, Refusal};
 use crate::wire::{Reader, TopicId, Writer};
 
-/// As in Java's `KafkaAdminClient`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `KafkaAdminClient`.
 pub(super) const CODES: &[Code] = &[
     Code::NotController,
     Code::RequestTimedOut,

@@ -1,11 +1,14 @@
-//! Asks for the nodes. The response has the nodes. The topics are left out.
+//! Asks for the nodes. The response is that of `Metadata` without the topics.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use super::Request;
 use crate::cluster::Metadata;
 use crate::code::{Code, Refusal};
 use crate::wire::{Reader, Writer};
 
-/// As in Java's `KafkaAdminClient`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `KafkaAdminClient`.
 pub(super) const CODES: &[Code] =
     &[Code::RequestTimedOut, Code::MismatchedEndpointType, Code::UnsupportedEndpointType];
 
@@ -47,7 +50,9 @@ pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<Metadata, Refusal>) 
         .string(cluster_id.as_deref().unwrap_or_default())
         .i32(leader.unwrap_or(-1))
         .structs(brokers, |w, broker| {
-            broker.encode(w).nullable_string(None).since(2, |w| w.bool(false))
+            let rack = None;
+            let is_fenced = false;
+            broker.encode(w).nullable_string(rack).since(2, |w| w.bool(is_fenced))
         })
         .operations(*operations)
 }

@@ -1,11 +1,15 @@
-//! Asks for settings. The response has the settings.
+//! Asks for the settings of *resources*: topics, brokers and groups. A setting's *synonyms* are the
+//! values that its other sources have, such as its default.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use super::Request;
 use crate::admin::{Resource, Setting};
 use crate::code::{Code, Refusal};
 use crate::wire::{Reader, Writer};
 
-/// As in Java's `KafkaAdminClient`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `KafkaAdminClient`.
 pub(super) const CODES: &[Code] = &[
     Code::RequestTimedOut,
     Code::TopicAuthorizationFailed,

@@ -1,4 +1,7 @@
-//! Asks for the members of groups. The response has the groups.
+//! Asks for the state and the members of groups. It is made for *classic* groups, in which a member
+//! assigns the partitions. Before version 6, other groups are shown in the same terms.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use bytes::Bytes;
 use tercet_streams::GroupKind;
@@ -9,7 +12,8 @@ use crate::code::{Code, code_of};
 use crate::groups::MemberId;
 use crate::wire::{Reader, Writer};
 
-/// As in Java's `DescribeConsumerGroupsHandler`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `DescribeConsumerGroupsHandler`.
 pub(super) const CODES: &[Code] = &[
     Code::NotCoordinator,
     Code::CoordinatorNotAvailable,
@@ -62,14 +66,13 @@ pub(super) fn encode<'w>(
     w: &'w mut Writer,
     groups: &[(String, Result<GroupDescription, Code>)],
 ) -> &'w mut Writer {
-    let (none, dead) = (
-        GroupDescription::default(),
-        GroupDescription { state: "Dead", ..GroupDescription::default() },
-    );
+    let none = GroupDescription::default();
+    let dead = GroupDescription { state: "Dead", ..GroupDescription::default() };
     w.throttle(1).structs(groups, |w, (name, result)| {
         // From version 6 on, Kafka refuses a group that is unknown or of another kind.
-        let is_no_classic =
-            |it: &GroupDescription| it.state == dead.state || it.kind != GroupKind::Classic;
+        let is_no_classic = |group: &GroupDescription| {
+            group.state == dead.state || group.kind != GroupKind::Classic
+        };
         let is_missing = w.version >= 6 && result.as_ref().is_ok_and(is_no_classic);
         let GroupDescription { state, protocol_type, protocol, members, operations, .. } =
             if is_missing { &dead } else { result.as_ref().unwrap_or(&none) };
@@ -85,9 +88,11 @@ pub(super) fn encode<'w>(
             .string(state)
             .string(protocol_type)
             .string(protocol)
-            .structs(members, |w, it| {
-                let w = it.member.encode(w, 4).string(&it.client_id).string(&it.host);
-                w.bytes(&it.subscription).bytes(&it.assignment)
+            .structs(members, |w, described| {
+                let instance_since = 4;
+                let w = described.member.encode(w, instance_since);
+                let w = w.string(&described.client_id).string(&described.host);
+                w.bytes(&described.subscription).bytes(&described.assignment)
             })
             .since(3, |w| w.operations(*operations))
     })

@@ -1,11 +1,14 @@
 //! Asks for the sizes of these partitions, or of all. The response has the one directory of the
 //! node.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use super::Request;
 use crate::code::{Code, code_of};
 use crate::wire::{ByPartition, Reader, Writer};
 
-/// As in Java's `KafkaAdminClient`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `KafkaAdminClient`.
 pub(super) const CODES: &[Code] = &[Code::KafkaStorageError, Code::ClusterAuthorizationFailed];
 
 /// The directory in which a node keeps its partitions.
@@ -29,10 +32,13 @@ pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<LogDir, Code>) -> &'
     let w = w.throttle(0).since(3, |w| w.code(code_of(result)));
     w.structs(result.as_ref().ok().as_slice(), |w, directory| {
         // No partition lags behind another copy on this node, or is being moved.
+        let lag = 0;
+        let is_future_copy = false;
+        let is_cordoned = false;
         w.code(Code::None)
             .string(&directory.path)
-            .topics(&directory.sizes, |w, size| w.number(Some(*size)).i64(0).bool(false))
+            .topics(&directory.sizes, |w, size| w.number(Some(*size)).i64(lag).bool(is_future_copy))
             .since(4, |w| w.number(directory.total_bytes).number(directory.usable_bytes))
-            .since(5, |w| w.bool(false))
+            .since(5, |w| w.bool(is_cordoned))
     })
 }

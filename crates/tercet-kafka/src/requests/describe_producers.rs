@@ -1,5 +1,7 @@
 //! Asks for the idempotent and transactional producers of partitions. Flink finds by it what to
 //! abort.
+//!
+//! The number in `throttle` is the first version of the message that has the field.
 
 pub use tercet_streams::ProducerInfo;
 
@@ -7,7 +9,8 @@ use super::Request;
 use crate::code::{Code, Refusal};
 use crate::wire::{ByPartition, Reader, Writer};
 
-/// As in Java's `DescribeProducersHandler`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `DescribeProducersHandler`.
 pub(super) const CODES: &[Code] = &[
     Code::NotLeaderOrFollower,
     Code::UnknownTopicOrPartition,

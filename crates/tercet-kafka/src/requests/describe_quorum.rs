@@ -1,11 +1,14 @@
 //! Asks for the state of Raft. Kafka calls that log partition 0 of `__cluster_metadata`.
+//!
+//! The number in `since` is the first version of the message that has the field.
 
 use super::Request;
 use crate::cluster::Broker;
 use crate::code::{Code, Refusal};
 use crate::wire::{ByPartition, Reader, TopicId, Writer};
 
-/// As in Java's `KafkaAdminClient`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `KafkaAdminClient`.
 pub(super) const CODES: &[Code] =
     &[Code::NotLeaderOrFollower, Code::ClusterAuthorizationFailed, Code::UnknownTopicOrPartition];
 
@@ -68,6 +71,7 @@ pub(super) fn encode<'w>(
     });
     w.since(2, |w| {
         w.structs(nodes, |w, node| {
+            // Each node has a list of one listener.
             w.i32(node.id)
                 .length(Some(1))
                 .string("PEER")

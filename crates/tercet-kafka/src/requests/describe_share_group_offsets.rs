@@ -1,11 +1,14 @@
 //! Asks for the oldest job of share groups that is not done, in each partition. Version 1 adds the
 //! lag.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use super::Request;
 use crate::code::{Code, Refusal};
 use crate::wire::{ByPartition, Reader, TopicId, Writer};
 
-/// As in Java's handlers of the three requests about these offsets.
+/// The errors that clients expect in the response.
+/// They are those of Java's handlers of the three requests about these offsets.
 pub(super) const CODES: &[Code] = &[
     Code::NotCoordinator,
     Code::CoordinatorNotAvailable,

@@ -1,11 +1,14 @@
 //! Asks for a page of the partitions of topics, or of all. It has the content of `Metadata`.
+//!
+//! The number in `throttle` is the first version of the message that has the field.
 
 use super::Request;
 use crate::cluster::Metadata;
 use crate::code::{Code, code_of};
 use crate::wire::{Reader, Writer};
 
-/// As in Java's `KafkaAdminClient`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `KafkaAdminClient`.
 pub(super) const CODES: &[Code] = &[
     Code::LeaderNotAvailable,
     Code::UnknownTopicOrPartition,
@@ -28,6 +31,7 @@ pub struct PartitionPage {
 pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     let names = r.structs(Reader::string)?;
     let limit = r.i32()?.clamp(1, PAGE_MAX);
+    // A negative byte stands for null: the page begins with the first topic.
     let from = if r.i8()? < 0 { Default::default() } else { (r.string()?, r.i32()?.max(0)) };
     Some(Request::DescribeTopicPartitions(names, PartitionPage { from, limit }))
 }
@@ -43,6 +47,7 @@ pub(super) fn encode<'w>(
     topics.sort_unstable_by_key(|(name, _)| *name);
     let mut page = Vec::new();
     let mut left = *limit;
+    // Where the next page begins, if this one lacks room for the rest.
     let mut next = None;
     for (name, topic) in topics {
         let count = topic.partitions.unwrap_or(0).cast_signed();
@@ -59,11 +64,13 @@ pub(super) fn encode<'w>(
     }
     w.throttle(0)
         .structs(&page, |w, (name, topic, numbers)| {
-            w.code(code_of(&topic.partitions)).string(name).topic_id(topic.id).bool(false);
+            let is_internal = false;
+            let epoch_since = 0;
+            w.code(code_of(&topic.partitions)).string(name).topic_id(topic.id).bool(is_internal);
             // No replica is offline, or eligible without being in sync.
             w.structs(numbers, |w, number| {
                 metadata
-                    .encode_partition(w, topic, *number, 0)
+                    .encode_partition(w, topic, *number, epoch_since)
                     .empty_array()
                     .empty_array()
                     .empty_array()

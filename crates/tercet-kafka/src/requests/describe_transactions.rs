@@ -1,4 +1,6 @@
-//! Asks for the state of transactional ids. The response has the state of each transactional id.
+//! Asks for the state of transactional ids: the producer that has each, and its open transaction.
+//!
+//! The number in `throttle` is the first version of the message that has the field.
 
 use std::time::Duration;
 
@@ -9,7 +11,8 @@ use crate::code::{Code, code_of};
 use crate::transactions::put_instance;
 use crate::wire::{ByPartition, Reader, Writer};
 
-/// As in Java's `DescribeTransactionsHandler`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `DescribeTransactionsHandler`.
 pub(super) const CODES: &[Code] =
     &[Code::NotCoordinator, Code::CoordinatorLoadInProgress, Code::TransactionalIdNotFound];
 

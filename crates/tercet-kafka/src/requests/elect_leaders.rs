@@ -1,11 +1,14 @@
 //! Asks for an election in these partitions, or in all that need one. The response has the result
 //! for the request, and why each partition has had no election.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use super::Request;
 use crate::code::{Code, Refusal};
 use crate::wire::{ByPartition, Reader, Writer};
 
-/// As in Java's `KafkaAdminClient`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `KafkaAdminClient`.
 pub(super) const CODES: &[Code] = &[
     Code::NotController,
     Code::ClusterAuthorizationFailed,

@@ -1,5 +1,7 @@
 //! Commits a transaction, or else aborts it. The response says whether the transaction has ended as
 //! asked. From version 5 on it has the producer's next epoch.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use tercet_streams::ProducerEpoch;
 
@@ -8,7 +10,8 @@ use crate::code::{Code, code_of};
 use crate::transactions::{Transactor, put_instance};
 use crate::wire::{Reader, Writer};
 
-/// As in Java's `TransactionManager`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `TransactionManager`.
 pub(super) const CODES: &[Code] = &[
     Code::NotCoordinator,
     Code::CoordinatorNotAvailable,

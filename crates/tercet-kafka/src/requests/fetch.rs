@@ -1,5 +1,7 @@
 //! Reads records. The response has the records, by the topics as the request names them, or an
 //! error of its session.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use std::time::Duration;
 
@@ -11,7 +13,8 @@ use crate::code::{Code, Refusal, code_of};
 use crate::data::{decode_isolation, millis};
 use crate::wire::{ByPartition, Reader, TopicRef, Writer};
 
-/// As in Java's `FetchCollector` and `FetchSessionHandler`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `FetchCollector` and `FetchSessionHandler`.
 pub(super) const CODES: &[Code] = &[
     Code::NotLeaderOrFollower,
     Code::KafkaStorageError,
@@ -24,6 +27,9 @@ pub(super) const CODES: &[Code] = &[
     Code::FetchSessionIdNotFound,
     Code::InvalidFetchSessionEpoch,
 ];
+
+/// The first version that names topics by their ids.
+const IDS_SINCE: i16 = 13;
 
 /// A request to read records.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -60,11 +66,12 @@ impl Fetch {
         let wait = millis(r.i32()?);
         let bytes_min = size(r)?;
         let bytes_max = size(r)?;
-        let isolation = decode_isolation(r, 4)?;
+        let isolation_since = 4;
+        let isolation = decode_isolation(r, isolation_since)?;
         let session_id = r.since(7, Reader::i32)?;
         let session_epoch = if r.version >= 7 { r.i32()? } else { -1 };
         let from = r.structs(|r| {
-            let topic = r.topic(13)?;
+            let topic = r.topic(IDS_SINCE)?;
             let partitions = r.partitions(|r| {
                 let _leader_epoch = r.since(9, Reader::i32)?;
                 let offset = r.i64()?;
@@ -75,7 +82,7 @@ impl Fetch {
             Some((topic, partitions))
         })?;
         let forgotten = if session_id != 0 && session_epoch > 0 {
-            r.structs(|r| Some((r.topic(13)?, r.array(|r| Some((r.i32()?, ())))?)))?
+            r.structs(|r| Some((r.topic(IDS_SINCE)?, r.array(|r| Some((r.i32()?, ())))?)))?
         } else {
             Vec::new()
         };
@@ -86,7 +93,7 @@ impl Fetch {
             isolation,
             session_id,
             session_epoch,
-            has_ids: r.version >= 13,
+            has_ids: r.version >= IDS_SINCE,
             from,
             forgotten,
         })
@@ -122,13 +129,15 @@ pub(super) fn encode<'w>(
     let w = w.throttle(1).since(7, |w| w.code(code_of(result)).i32(session_id));
     w.topics_or_ids(answers, |w, result| {
         let fetched = result.as_ref().ok();
-        // A consumer of committed records gets no aborted ones, so it needs no list of them.
+        // No other replica is better to read from.
+        let preferred_replica = -1;
+        // A consumer of committed records gets no aborted ones, so the list of them is empty.
         w.code_of(result)
             .number(fetched.map(|fetched| fetched.end_offset))
             .number(fetched.map(|fetched| fetched.stable_offset))
             .since(5, |w| w.number(fetched.map(|fetched| fetched.first_offset)))
             .empty_array()
-            .since(11, |w| w.i32(-1))
+            .since(11, |w| w.i32(preferred_replica))
             .joined(fetched.map_or(&[][..], |fetched| &fetched.records))
     })
 }

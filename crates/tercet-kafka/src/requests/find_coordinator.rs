@@ -1,12 +1,15 @@
 //! Asks for the coordinator of groups, or of transactions. The response has the keys of the
 //! request, and the coordinator of all of them.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use super::Request;
 use crate::cluster::Broker;
 use crate::code::{Code, Refusal};
 use crate::wire::{Reader, Writer};
 
-/// As in Java's `AbstractCoordinator`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `AbstractCoordinator`.
 pub(super) const CODES: &[Code] = &[
     Code::CoordinatorNotAvailable,
     Code::GroupAuthorizationFailed,

@@ -1,5 +1,7 @@
 //! Asks for the id of an idempotent or a transactional producer. The response has the id and the
 //! epoch of the producer.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use std::time::Duration;
 
@@ -11,8 +13,9 @@ use crate::data::millis;
 use crate::transactions::{instance, put_instance};
 use crate::wire::{Reader, Writer};
 
-/// As in Java's `TransactionManager`. It ends the producer at a code that it does not know, and
-/// names that code. So a full table may be a `PolicyViolation`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `TransactionManager`. It ends the producer at a code that it does not
+/// know, and names that code. So a full table may be a `PolicyViolation`.
 pub(super) const CODES: &[Code] = &[
     Code::NotCoordinator,
     Code::CoordinatorNotAvailable,

@@ -1,4 +1,8 @@
-//! Joins a group, or joins its next generation. The response has the new generation.
+//! Joins a group, or joins its next *generation*: one set of members with one division of the
+//! partitions. The response has that generation. The member that is to assign the partitions, the
+//! group's leader, also gets the subscriptions of all members.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use std::time::Duration;
 
@@ -10,7 +14,8 @@ use crate::data::millis;
 use crate::groups::{CONSUMER, MemberId, named_bytes};
 use crate::wire::{Reader, Writer};
 
-/// As in Java's `AbstractCoordinator`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `AbstractCoordinator`.
 pub(super) const CODES: &[Code] = &[
     Code::NotCoordinator,
     Code::CoordinatorNotAvailable,
@@ -25,6 +30,9 @@ pub(super) const CODES: &[Code] = &[
     Code::InvalidSessionTimeout,
     Code::GroupMaxSizeReached,
 ];
+
+/// The first version in which a static member names its instance.
+const INSTANCE_SINCE: i16 = 5;
 
 /// A request to join a group.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -56,7 +64,7 @@ impl Join {
             group,
             session_timeout,
             rebalance_timeout: if r.version >= 1 { millis(r.i32()?) } else { session_timeout },
-            member: MemberId::decode(r, 5)?,
+            member: MemberId::decode(r, INSTANCE_SINCE)?,
             protocol_type: r.string()?,
             protocols: named_bytes(r)?,
             requires_known_id: r.version >= 4,
@@ -130,6 +138,6 @@ pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<Joined, NotJoined>) 
         .since(9, |w| w.bool(joined.is_some_and(|joined| joined.skips_assignment)))
         .string(id)
         .structs(joined.map_or(&[][..], |joined| &joined.members), |w, (member, subscription)| {
-            member.encode(w, 5).bytes(subscription)
+            member.encode(w, INSTANCE_SINCE).bytes(subscription)
         })
 }

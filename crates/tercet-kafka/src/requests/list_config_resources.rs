@@ -1,12 +1,15 @@
 //! Asks for the things of some kinds that have settings, or of all kinds. Version 0 asks only for
 //! the subscriptions to metrics of clients, of which there are none.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use super::Request;
 use crate::admin::Resource;
 use crate::code::{Code, code_of};
 use crate::wire::{Reader, Writer};
 
-/// As in Java's `KafkaAdminClient`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `KafkaAdminClient`.
 pub(super) const CODES: &[Code] =
     &[Code::RequestTimedOut, Code::ClusterAuthorizationFailed, Code::UnsupportedVersion];
 

@@ -1,4 +1,6 @@
-//! Asks for the names of the groups. The response has the groups.
+//! Asks for the names of the groups, perhaps only of those with some states or types.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use tercet_streams::GroupKind;
 
@@ -6,7 +8,8 @@ use super::Request;
 use crate::code::{Code, code_of};
 use crate::wire::{Reader, Writer};
 
-/// As in Java's `KafkaAdminClient`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `KafkaAdminClient`.
 pub(super) const CODES: &[Code] = &[
     Code::CoordinatorNotAvailable,
     Code::CoordinatorLoadInProgress,

@@ -1,11 +1,14 @@
-//! Asks for offsets by time. The response has the offsets.
+//! Asks for one offset in each partition: the first, the end, or that of a record with some time.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use super::Request;
 use crate::code::{Code, Refusal};
 use crate::data::decode_isolation;
 use crate::wire::{ByPartition, Reader, Writer};
 
-/// As in Java's `OffsetFetcherUtils` and `ListOffsetsHandler`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `OffsetFetcherUtils` and `ListOffsetsHandler`.
 pub(super) const CODES: &[Code] = &[
     Code::NotLeaderOrFollower,
     Code::LeaderNotAvailable,
@@ -41,6 +44,7 @@ fn decode_seeks(r: &mut Reader) -> Option<ByPartition<Seek>> {
         if r.version == 0 {
             let _offsets_max = r.i32()?;
         }
+        // A negative time names a place. Later versions have added further ones.
         Some(match (time_ms, r.version) {
             (-1, _) => Seek::End,
             (-2, _) | (-4, 8..) => Seek::First,
@@ -62,7 +66,8 @@ pub struct FoundOffset {
 
 pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     let _replica = r.i32()?;
-    let isolation = decode_isolation(r, 2)?;
+    let isolation_since = 2;
+    let isolation = decode_isolation(r, isolation_since)?;
     Some(Request::ListOffsets(isolation, decode_seeks(r)?))
 }
 
@@ -75,6 +80,7 @@ pub(super) fn encode<'w>(
         if w.version == 0 {
             return w.code_of(result).array(offset.as_slice(), |w, offset| w.number(Some(*offset)));
         }
-        w.code_of(result).number(time_ms).number(offset).since(4, |w| w.i32(-1))
+        let no_leader_epoch = -1;
+        w.code_of(result).number(time_ms).number(offset).since(4, |w| w.i32(no_leader_epoch))
     })
 }

@@ -1,11 +1,14 @@
 //! Asks for the partitions that are being moved to other nodes. The response says whether the
 //! client may know that no partition is being moved.
+//!
+//! The number in `throttle` is the first version of the message that has the field.
 
 use super::Request;
 use crate::code::{Code, Refusal};
 use crate::wire::{Reader, Writer};
 
-/// As in Java's `KafkaAdminClient`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `KafkaAdminClient`.
 pub(super) const CODES: &[Code] = &[Code::NotController, Code::ClusterAuthorizationFailed];
 
 pub(super) fn decode(_: &mut Reader) -> Option<Request> {

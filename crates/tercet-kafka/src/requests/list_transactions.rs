@@ -1,4 +1,6 @@
-//! Asks for the transactional ids. The response has the transactional ids.
+//! Asks for the transactional ids that pass a filter, each with its producer and its state.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use std::time::Duration;
 
@@ -6,7 +8,8 @@ use super::Request;
 use crate::code::{Code, code_of};
 use crate::wire::{Reader, Writer};
 
-/// As in Java's `ListTransactionsHandler`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `ListTransactionsHandler`.
 pub(super) const CODES: &[Code] = &[
     Code::CoordinatorNotAvailable,
     Code::CoordinatorLoadInProgress,

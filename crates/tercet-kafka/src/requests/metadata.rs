@@ -1,11 +1,15 @@
-//! Asks for the nodes and the topics. The response has the nodes and the topics.
+//! Asks for the nodes, which Kafka calls brokers, and for topics with the leader and the replicas
+//! of each partition. Clients find the leader by it.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use super::Request;
 use crate::cluster::{Broker, Operations};
 use crate::code::{Code, code_of};
 use crate::wire::{Reader, TopicId, TopicRef, Writer};
 
-/// As in Java's `Metadata`. The last one is the refusal to create a topic.
+/// The errors that clients expect in the response.
+/// They are those of Java's `Metadata`. The last one is the refusal to create a topic.
 pub(super) const CODES: &[Code] = &[
     Code::LeaderNotAvailable,
     Code::UnknownTopicOrPartition,
@@ -36,6 +40,7 @@ impl MetadataRequest {
             Some(if id == TopicId::NONE { TopicRef::Name(name) } else { TopicRef::Id(id) })
         })?;
         Some(Self {
+            // Version 0 has no null, and asks for all topics with an empty list.
             topics: topics.filter(|topics| r.version > 0 || !topics.is_empty()),
             creates: r.version < 4 || r.bool()?,
             with_cluster_operations: (8..=10).contains(&r.version) && r.bool()?,
@@ -80,9 +85,12 @@ pub struct TopicMetadata {
 
 impl Metadata {
     fn encode<'w>(&self, w: &'w mut Writer) -> &'w mut Writer {
+        let rack = None;
+        let is_internal = false;
+        let epoch_since = 7;
         w.throttle(3)
             .structs(&self.brokers, |w, broker| {
-                broker.encode(w).since(1, |w| w.nullable_string(None))
+                broker.encode(w).since(1, |w| w.nullable_string(rack))
             })
             .since(2, |w| w.nullable_string(self.cluster_id.as_deref()))
             .since(1, |w| w.i32(self.leader.unwrap_or(-1)))
@@ -92,9 +100,10 @@ impl Metadata {
                 w.code(code_of(&topic.partitions))
                     .nullable_since(12, topic.name.as_deref())
                     .since(10, |w| w.topic_id(topic.id))
-                    .since(1, |w| w.bool(false))
+                    .since(1, |w| w.bool(is_internal))
                     .structs(&numbers, |w, number| {
-                        self.encode_partition(w, topic, *number, 7).since(5, Writer::empty_array)
+                        self.encode_partition(w, topic, *number, epoch_since)
+                            .since(5, Writer::empty_array)
                     })
                     .since(8, |w| w.operations(topic.operations))
             });
@@ -105,7 +114,8 @@ impl Metadata {
         }
     }
 
-    /// Without a leader epoch, clients do not ask whether the log was truncated. It never is.
+    /// Appends a partition. From the version `epoch_since` on it has a leader epoch, which is -1
+    /// for none. Clients then do not ask whether the log was truncated. It never is.
     pub(super) fn encode_partition<'w>(
         &self,
         w: &'w mut Writer,

@@ -1,11 +1,14 @@
 //! Stores offsets of a group. The response has the result for each offset.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use super::Request;
 use crate::code::Code;
 use crate::groups::{CommittedOffset, Membership};
 use crate::wire::{ByPartition, Reader, TopicRef, Writer};
 
-/// As in Java's `ConsumerCoordinator` and `AlterConsumerGroupOffsetsHandler`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `ConsumerCoordinator` and `AlterConsumerGroupOffsetsHandler`.
 pub(super) const CODES: &[Code] = &[
     Code::NotCoordinator,
     Code::CoordinatorNotAvailable,
@@ -29,7 +32,8 @@ fn decode_commits(r: &mut Reader) -> Option<ByPartition<CommittedOffset, TopicRe
     if (2..=4).contains(&r.version) {
         let _retention = r.i64()?;
     }
-    r.topics_or_ids(10, |r| {
+    let ids_since = 10;
+    r.topics_or_ids(ids_since, |r| {
         let offset = Some(r.i64()?);
         let leader_epoch = r.since(6, |r| Some(r.i32()?.try_into().ok()))?;
         if r.version == 1 {
@@ -40,7 +44,8 @@ fn decode_commits(r: &mut Reader) -> Option<ByPartition<CommittedOffset, TopicRe
 }
 
 pub(super) fn decode(r: &mut Reader) -> Option<Request> {
-    Some(Request::OffsetCommit(Membership::decode(r, 7)?, decode_commits(r)?))
+    let instance_since = 7;
+    Some(Request::OffsetCommit(Membership::decode(r, instance_since)?, decode_commits(r)?))
 }
 
 pub(super) fn encode<'w>(

@@ -1,10 +1,13 @@
 //! Deletes some offsets of a group. The response has the result for each offset.
+//!
+//! The number in `throttle` is the first version of the message that has the field.
 
 use super::Request;
 use crate::code::{Code, code_of};
 use crate::wire::{ByPartition, Reader, Writer};
 
-/// As in Java's `DeleteConsumerGroupOffsetsHandler`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `DeleteConsumerGroupOffsetsHandler`.
 pub(super) const CODES: &[Code] = &[
     Code::NotCoordinator,
     Code::CoordinatorNotAvailable,

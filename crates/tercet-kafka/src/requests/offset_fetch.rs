@@ -1,13 +1,17 @@
 //! Asks for offsets of groups: for all of a group's, if it has no list of topics. The flag says
 //! that an offset which an open transaction would move is to be refused. The response has the
 //! offsets of each group of the request.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use super::Request;
 use crate::code::{Code, code_of};
 use crate::groups::CommittedOffset;
 use crate::wire::{ByPartition, Reader, TopicRef, Writer};
 
-/// As in Java's `ConsumerCoordinator`. Its older releases end at `CoordinatorNotAvailable`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `ConsumerCoordinator`. Its older releases end at
+/// `CoordinatorNotAvailable`.
 pub(super) const CODES: &[Code] = &[
     Code::NotCoordinator,
     Code::CoordinatorLoadInProgress,
@@ -30,7 +34,9 @@ fn decode_offset_fetch(r: &mut Reader) -> Option<WantedOffsets> {
         // any epoch.
         let _member = r.since(9, Reader::nullable_string)?;
         let _epoch = r.since(9, Reader::i32)?;
-        let topic = |r: &mut Reader| Some((r.topic(10)?, r.array(|r| Some((r.i32()?, ())))?));
+        let ids_since = 10;
+        let topic =
+            |r: &mut Reader| Some((r.topic(ids_since)?, r.array(|r| Some((r.i32()?, ())))?));
         Some((name, r.nullable_structs(topic)?))
     };
     if r.version >= 8 { r.structs(group) } else { Some(vec![group(r)?]) }

@@ -1,6 +1,8 @@
 //! Appends batches. The response has the result for each batch. librdkafka compresses only if the
 //! versions begin at 0, but the batches of versions before 3 are refused.
 //! From version 12 on a batch opens its transaction, and from 13 on topics are named by their ids.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use std::time::Duration;
 
@@ -11,7 +13,8 @@ use crate::code::{Code, Refusal};
 use crate::data::millis;
 use crate::wire::{ByPartition, Reader, TopicRef, Writer};
 
-/// As in Java's `Sender`. It hands the codes that it does not retry to the program.
+/// The errors that clients expect in the response.
+/// They are those of Java's `Sender`. It hands the codes that it does not retry to the program.
 pub(super) const CODES: &[Code] = &[
     Code::NotLeaderOrFollower,
     Code::RequestTimedOut,
@@ -56,11 +59,12 @@ pub struct Produce {
 
 impl Produce {
     fn decode(r: &mut Reader) -> Option<Self> {
+        let ids_since = 13;
         Some(Self {
             transactional_id: r.since(3, Reader::string)?,
             acks: r.i16()?,
             timeout: millis(r.i32()?),
-            batches: r.topics_or_ids(13, Reader::bytes)?,
+            batches: r.topics_or_ids(ids_since, Reader::bytes)?,
         })
     }
 }
@@ -86,6 +90,7 @@ pub(super) fn encode<'w>(
 ) -> &'w mut Writer {
     w.topics_or_ids(topics, |w, result| {
         let produced = result.as_ref().ok();
+        // The places in the batch of the records that have caused a refusal.
         let records = result.as_ref().err().map_or(&[][..], |refusal| &refusal.records);
         w.code_of(result)
             .number(produced.map(|produced| produced.offset))

@@ -1,4 +1,7 @@
-//! Logs in with a message of that mechanism. The response says whether the login is accepted.
+//! Logs in with a message of SASL PLAIN, after `SaslHandshake` has chosen that mechanism. The
+//! response says whether the login is accepted.
+//!
+//! The number in `since` is the first version of the message that has the field.
 
 use std::fmt;
 
@@ -8,7 +11,8 @@ use super::Request;
 use crate::code::{Code, Refusal};
 use crate::wire::{Reader, Writer};
 
-/// As in Java's `SaslClientAuthenticator`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `SaslClientAuthenticator`.
 pub(super) const CODES: &[Code] = &[Code::SaslAuthenticationFailed, Code::IllegalSaslState];
 
 /// The message of SASL PLAIN (RFC 4616).
@@ -35,5 +39,7 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
 }
 
 pub(super) fn encode<'w>(w: &'w mut Writer, result: &Result<(), Refusal>) -> &'w mut Writer {
-    w.code_of(result).message_of(result).bytes(&[]).since(1, |w| w.i64(0))
+    // PLAIN sends nothing back. With a lifetime of 0, the client need not log in again.
+    let lifetime_ms = 0;
+    w.code_of(result).message_of(result).bytes(&[]).since(1, |w| w.i64(lifetime_ms))
 }

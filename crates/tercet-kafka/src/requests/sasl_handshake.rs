@@ -5,7 +5,8 @@ use super::Request;
 use crate::code::Code;
 use crate::wire::{Reader, Writer};
 
-/// As in Java's `SaslClientAuthenticator`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `SaslClientAuthenticator`.
 pub(super) const CODES: &[Code] = &[Code::UnsupportedSaslMechanism, Code::IllegalSaslState];
 
 pub(super) fn decode(r: &mut Reader) -> Option<Request> {

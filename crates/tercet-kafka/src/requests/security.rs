@@ -1,6 +1,8 @@
 //! The requests about ACLs, quotas and SCRAM users. Tercet has none of these, so each response
 //! follows from its request alone: a question finds nothing, and a change is refused with the next
 //! step.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use super::Request;
 use crate::code::{Code, Refusal};
@@ -27,6 +29,8 @@ fn refuse<'w>(w: &'w mut Writer, refusal: &Refusal) -> &'w mut Writer {
 
 /// Takes ACLs or their filters, and returns their number.
 fn count_acls(r: &mut Reader) -> Option<usize> {
+    // The type, the name and the kind of pattern of a resource; a principal and a host; and one
+    // byte each for the operation and the permission.
     let acl = |r: &mut Reader| {
         Some((r.i8()?, r.string()?, r.since(1, Reader::i8)?, r.string()?, r.string()?, r.i16()?))
     };

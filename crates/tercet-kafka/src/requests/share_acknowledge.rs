@@ -16,5 +16,6 @@ pub(super) fn encode<'w>(
     w: &'w mut Writer,
     result: &Result<ShareResponse, Refusal>,
 ) -> &'w mut Writer {
-    put_shared(w, result, 2, put_outcome)
+    let lease_since = 2;
+    put_shared(w, result, lease_since, put_outcome)
 }

@@ -1,5 +1,11 @@
 //! Acknowledges jobs of a share group, and acquires further ones. Version 2 adds renewals, and a
 //! strict limit of records, which holds here for all versions.
+//!
+//! A *share group* is Kafka's queue. A *verdict* says what becomes of a job: it is accepted,
+//! released, rejected, or its lease is renewed. The wire has ranges of offsets that include their
+//! ends, so `first..=last` there is the range of sequence numbers `first + 1..last + 2` here.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,8 +19,9 @@ use crate::code::{Code, Refusal};
 use crate::data::millis;
 use crate::wire::{Reader, TopicId, Writer, signed};
 
-/// As in Java's `ShareFetchCollector` and `ShareSessionHandler`. The last three are only for
-/// acknowledgements, whose errors go to the program.
+/// The errors that clients expect in the response.
+/// They are those of Java's `ShareFetchCollector` and `ShareSessionHandler`. The last three are
+/// only for acknowledgements, whose errors go to the program.
 pub(super) const CODES: &[Code] = &[
     Code::NotLeaderOrFollower,
     Code::KafkaStorageError,
@@ -209,7 +216,8 @@ pub(super) fn encode<'w>(
     w: &'w mut Writer,
     result: &Result<ShareResponse, Refusal>,
 ) -> &'w mut Writer {
-    put_shared(w, result, 1, |w, partition| {
+    let lease_since = 1;
+    put_shared(w, result, lease_since, |w, partition| {
         put_outcome(w.refusal(partition.refusal.as_ref()), partition)
             .joined(std::slice::from_ref(&partition.records))
             .structs(&partition.acquired, |w, (seqs, deliveries)| {

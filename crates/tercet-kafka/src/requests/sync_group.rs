@@ -1,4 +1,7 @@
-//! Asks for a member's assignment. The response has the member's assignment.
+//! Asks for a member's assignment after it has joined a group. The group's leader, which is one of
+//! the members, sends the assignments of all with the same request.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use bytes::Bytes;
 
@@ -7,7 +10,8 @@ use crate::code::{Code, code_of};
 use crate::groups::{Membership, named_bytes};
 use crate::wire::{Reader, Writer};
 
-/// As in Java's `AbstractCoordinator`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `AbstractCoordinator`.
 pub(super) const CODES: &[Code] = &[
     Code::NotCoordinator,
     Code::CoordinatorNotAvailable,
@@ -35,8 +39,9 @@ pub struct SyncRequest {
 
 impl SyncRequest {
     fn decode(r: &mut Reader) -> Option<Self> {
+        let instance_since = 3;
         Some(Self {
-            of: Membership::decode(r, 3)?,
+            of: Membership::decode(r, instance_since)?,
             protocol_type: r.since(5, Reader::nullable_string)?,
             protocol: r.since(5, Reader::nullable_string)?,
             assignments: named_bytes(r)?,

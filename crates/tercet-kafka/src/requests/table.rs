@@ -1,4 +1,12 @@
-//! Makes `Api`, `Request` and `Response` of the table of requests.
+//! A macro that makes the enums `Api`, `Request` and `Response` from the table of requests in
+//! `mod.rs`, with the functions that find the file of each. For example:
+//!
+//! ```text
+//!  Heartbeat = 12, 0..=4, 4, heartbeat => [(Membership)] -> (code: Code);
+//! ```
+//! This row has the key 12 and the versions 0 to 4, with the flexible encoding from 4 on. It gives
+//! `Request::Heartbeat(Membership)`, which `heartbeat::decode` returns, and
+//! `Response::Heartbeat(Code)`, whose field goes to `heartbeat::encode`.
 
 /// A row without `=>` has no variants of its own: its file decodes it as another request.
 macro_rules! requests {

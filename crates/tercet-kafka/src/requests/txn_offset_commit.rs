@@ -1,5 +1,7 @@
 //! Adds offsets of a group to a transaction. The response has the result for each offset.
 //! From version 5 on they open the transaction, and from 6 on topics are named by their ids.
+//!
+//! The number in `throttle` or `since` is the first version of the message that has the field.
 
 use super::Request;
 use crate::code::Code;
@@ -7,7 +9,8 @@ use crate::groups::{CommittedOffset, MemberId, Membership};
 use crate::transactions::{Transactor, instance};
 use crate::wire::{ByPartition, Reader, TopicRef, Writer};
 
-/// As in Java's `TransactionManager`.
+/// The errors that clients expect in the response.
+/// They are those of Java's `TransactionManager`.
 pub(super) const CODES: &[Code] = &[
     Code::NotCoordinator,
     Code::CoordinatorNotAvailable,
@@ -36,7 +39,8 @@ pub(super) fn decode(r: &mut Reader) -> Option<Request> {
     let instance = instance(r)?;
     let generation = if r.version >= 3 { r.i32()? } else { -1 };
     let member = r.since(3, |r| MemberId::decode(r, 3))?;
-    let offsets = r.topics_or_ids(6, |r| {
+    let ids_since = 6;
+    let offsets = r.topics_or_ids(ids_since, |r| {
         let offset = Some(r.i64()?);
         let leader_epoch = r.since(2, |r| Some(r.i32()?.try_into().ok()))?;
         Some(CommittedOffset { offset, leader_epoch, note: r.string()? })

@@ -4,6 +4,9 @@
 //!  begin ─┬─► acknowledgements: a request to this node's log for each partition ─┬─► closing ─► response
 //!         └─► unbegun, want: the queue's dispatcher gives jobs of one partition ─┘
 //! ```
+//! Kafka's *share group* is the queue with its name. A request acknowledges jobs, and a fetch also
+//! has a *demand* for new ones. A partition is *unbegun* while the queue has no cursor in it.
+//!
 //! A member holds its jobs in one term, because Kafka's clients acknowledge only at the node from
 //! which they have fetched.
 
@@ -110,6 +113,7 @@ impl ShareFetch {
             {
                 let is_new = scope.insert(*id);
                 if is_new && queue.is_some_and(|queue| !queue.has_cursor(*id)) {
+                    // The list begins at this name, so its first item describes this stream.
                     unbegun.extend(node.catalog.list(name.as_str()).next());
                 }
             }
@@ -280,6 +284,8 @@ fn locate(
     Ok(SharedStream { has_append_time: catalog.has_append_time(&name), name, id })
 }
 
+/// Puts the jobs into a partition's answer: their records, and the ranges of consecutive jobs with
+/// the same number of deliveries.
 fn fill(partition: &mut SharedPartition, delivery: &Delivery, has_append_time: bool) {
     let records = Vec::from_iter(delivery.jobs.iter().map(|(record, _)| record.clone()));
     let mut batches = Vec::new();

@@ -1,6 +1,9 @@
-//! Share sessions. A session has the partitions that a member fetches from, so that each request
-//! names only the changes. It outlives its connection, and has no part in the leases: those are in
-//! the log.
+//! The sessions of the members of share groups, which are Kafka's queues. A session has the
+//! partitions that a member fetches from, so that each request names only the changes. It outlives
+//! its connection, and has no part in the leases of jobs: those are in the log.
+//!
+//! A request's *epoch* is its number in the session: 0 opens one, 1, 2, … continue it, and -1
+//! closes it. Only a fetch has a `demand`. A request without one only acknowledges jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! Lets a member of the consumer protocol join, replace a static one, or change its subscription.
+//!
+//! In that protocol all three come as a heartbeat. A member's *profile* is its subscription with
+//! its settings. A *static* member has a name, its *instance*, and a new client with that name
+//! takes its place. The *target* is the division of the partitions that the coordinator computes.
 
 use std::collections::BTreeSet;
 
@@ -64,9 +68,11 @@ impl<W> LiveGroup<W> {
         let of = &from.request.of;
         let id = &of.member.id;
         let joins = of.generation == ConsumerHeartbeat::JOINS;
+        // The member whose place the sender takes: the one with its instance, or else itself.
         let old_id = self.id_of_instance(of.member.instance.as_ref()).unwrap_or(id).clone();
         let old = self.members.get(&old_id);
-        // A member stays when one with more rights has joined after it.
+        // A client must be allowed to read all topics of the group. A member with unchanged rights
+        // is not checked again: it stays when one with more rights has joined after it.
         if old.is_none_or(|old| old.profile.rights != *rights) && !self.is_open_to(rights, in_log) {
             return Err(not_authorized());
         }
@@ -142,6 +148,7 @@ impl<W> LiveGroup<W> {
         Ok(())
     }
 
+    /// Returns the state of a new member: epoch 0, and the lowest number that no member has.
     pub(in crate::coordinator) fn new_epochs(&self) -> Epochs {
         let taken: BTreeSet<_> =
             self.members.values().map(|member| member.epochs().number).collect();

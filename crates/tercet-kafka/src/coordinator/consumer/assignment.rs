@@ -4,6 +4,9 @@
 //! ```text
 //!  free ── acquire ──► owned ── revoke ──► being given up ── release ──► free
 //! ```
+//!
+//! A partition's *target* is the member that is to get it. The group's *epoch* rises with each new
+//! set of targets, and each member follows it at its own pace.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,8 @@
 //! The functions that divide partitions among the members of a group. They know members only by
 //! their numbers.
+//!
+//! `Range` cuts each topic by itself. `Uniform` has two steps: `place` gives each free partition a
+//! member, and `balance` evens out the *loads*, which are the numbers of the members' partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,6 +69,7 @@ impl Assignor {
     }
 }
 
+/// Gives each subscriber a range. If the division leaves a rest, the first ones get one more.
 fn cut(Division { subscribers, targets }: &mut Division) {
     let each = targets.len() / subscribers.len();
     let extra = targets.len() % subscribers.len();

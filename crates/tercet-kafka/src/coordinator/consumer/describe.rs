@@ -1,4 +1,8 @@
-//! A group of the consumer protocol or a share group, for people and tools.
+//! Describes a group of the consumer protocol, or a share group, for people and tools.
+//!
+//! In the consumer protocol the coordinator assigns. Each member is shown with the partitions that
+//! it *owns* now, and with its *target*: those that it is to have. In a share group, each member
+//! has all partitions of its topics.
 
 use bytes::Bytes;
 use tercet_streams::GroupKind;
@@ -70,6 +74,7 @@ impl<W> LiveGroup<W> {
         GroupAnswer::ConsumersDescribed(ConsumerGroupDescription {
             state: self.state_name(),
             epoch,
+            // Tools see by a lower epoch that the target is still being computed.
             assignment_epoch: epoch.saturating_sub(self.target.is_outdated.into()),
             assignor: assignor.to_owned(),
             members: members.collect(),

@@ -1,6 +1,9 @@
-//! A rolling change between the two protocols. The first new member converts a classic group, and
-//! the last one to leave converts it back. In between the coordinator assigns, and translates for
-//! the classic members:
+//! A rolling change between the two protocols of groups. In the *classic* one, all members join
+//! again at each change, and one of them assigns. In the *consumer* protocol the coordinator
+//! assigns, and each member follows in its heartbeats, with an epoch of its own.
+//!
+//! The first new member converts a classic group, and the last one to leave converts it back. In
+//! between the coordinator assigns, and translates for the classic members:
 //!
 //! | request | means |
 //! | --- | --- |
@@ -86,8 +89,8 @@ impl<W> LiveGroup<W> {
     /// Gives each classic member its epochs, and makes it the owner of the partitions that it has.
     fn adopt_classic_partitions(&mut self, topics: &KnownTopics) {
         let since = self.generation;
-        // A cooperative member may still be giving up what it had before, and nobody has been
-        // assigned.
+        // First each member gets what it was assigned. Then it gets, to give them up, the
+        // partitions that it had before and that nobody was assigned: it may still be reading them.
         for is_revoking in [false, true] {
             for (number, member) in (0..).zip(self.members.values_mut()) {
                 let partitions = if is_revoking {
@@ -141,7 +144,9 @@ impl<W> LiveGroup<W> {
             .topics
             .iter()
             .filter_map(|(id, (name, _))| Some((*id, by_name.get(name.as_str())?.clone())));
-        self.reconcile(shared.now, id, 0, Some(&claim_of(&by_id.collect())));
+        // A `JoinGroup` names no epoch.
+        let claimed_epoch = 0;
+        self.reconcile(shared.now, id, claimed_epoch, Some(&claim_of(&by_id.collect())));
         let member = self.members.get_mut(id).expect("it was admitted");
         member.epochs = Some(Epochs { has_left: false, ..member.epochs() });
         member.sync_deadline = Some(shared.now + member.profile.rebalance_timeout);
@@ -166,7 +171,8 @@ impl<W> LiveGroup<W> {
         }
         member.sync_deadline = None;
         let number = member.epochs().number;
-        let assignment = self.assignment.to_classic(self.assignment.owned(number, false));
+        let is_revoking = false;
+        let assignment = self.assignment.to_classic(self.assignment.owned(number, is_revoking));
         Ok(SyncResponse { protocol_type: CONSUMER.to_owned(), protocol, assignment })
     }
 

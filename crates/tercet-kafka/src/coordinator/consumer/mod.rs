@@ -8,6 +8,10 @@
 //!  a: "I have 0"    1 is free                           a gets epoch 2
 //!  b: heartbeat                                         b gets 1
 //! ```
+//! The *target* says who is to have each partition, and the group's *epoch* numbers the targets. A
+//! member gets that epoch when it has given up all that is not in its target. A *claim* is the list
+//! of partitions that a member says it has. A request has the member's epoch in `generation`.
+//!
 //! The invariants, each with its seeded bug:
 //! 1. No partition has two owners, counting one that is giving it up.
 //! 2. No epoch falls, also not through an empty group.
@@ -80,6 +84,7 @@ impl<W> LiveGroup<W> {
         if of.generation != ConsumerHeartbeat::JOINS {
             self.check_consumer(of, claim.as_ref()).map_err(GroupAnswer::Refused)?;
         }
+        // A negative epoch says that the member leaves.
         if of.generation < 0 {
             self.leave_consumer(now, of);
             return Ok(Assigned { id: id.clone(), epoch: of.generation, ..Assigned::default() });
@@ -89,6 +94,7 @@ impl<W> LiveGroup<W> {
         self.reconcile(now, id, of.generation, claim.as_ref());
 
         let interval = match self.consumer_phase() {
+            // Each heartbeat matches the patterns with some more topics.
             _ if self.target.is_matching => TICK,
             GroupPhase::Stable => from.interval,
             GroupPhase::Preparing
@@ -100,8 +106,9 @@ impl<W> LiveGroup<W> {
         let Epochs { number, current: epoch, .. } = member.epochs();
         member.renew(now);
         // An answer may be lost, so the assignment is repeated until the member has confirmed it.
+        let is_revoking = false;
         let mut partitions = (claim.is_some() || !member.has_confirmed)
-            .then(|| self.assignment.owned(number, false));
+            .then(|| self.assignment.owned(number, is_revoking));
         member.has_confirmed = partitions.as_ref().map(claim_of) == claim;
         if member.has_confirmed && !request.is_full() {
             partitions = None;
@@ -109,6 +116,8 @@ impl<W> LiveGroup<W> {
         Ok(Assigned { id: id.clone(), epoch, interval, partitions, obstacle: self.target.obstacle })
     }
 
+    /// Checks that the sender is a member with a valid epoch. An older epoch passes if the member
+    /// has only missed an answer, and claims no partition that it does not own.
     fn check_consumer(
         &self,
         of: &Membership,
@@ -137,6 +146,7 @@ impl<W> LiveGroup<W> {
         self.members.get(id).is_some_and(|member| !member.profile.is_classic())
     }
 
+    /// Removes a member. A static one that will restart stays, and keeps its partitions.
     fn leave_consumer(&mut self, now: Duration, of: &Membership) {
         if of.generation == ConsumerHeartbeat::LEAVES {
             return self.remove(now, &of.member.id);
@@ -148,7 +158,8 @@ impl<W> LiveGroup<W> {
         member.renew(now);
         self.revision += 1;
         // The member reads no more, so its revoked partitions need not wait for its successor.
-        if !self.assignment.owned(epochs.number, true).is_empty() {
+        let is_revoking = true;
+        if !self.assignment.owned(epochs.number, is_revoking).is_empty() {
             self.assignment.release(epochs.number);
             self.raise_fence();
         }
@@ -168,7 +179,8 @@ impl<W> LiveGroup<W> {
         let mut has_changed = false;
         if old.current != self.assignment.epoch {
             has_changed = self.assignment.revoke(old.number);
-            let revoking = claim_of(&self.assignment.owned(old.number, true));
+            let only_revoking = true;
+            let revoking = claim_of(&self.assignment.owned(old.number, only_revoking));
             // They are released all at once, so that the member has another epoch whenever one has
             // moved.
             if claim.map_or(revoking.is_empty(), |claim| claim.is_disjoint(&revoking)) {

@@ -40,6 +40,7 @@ impl<W> LiveGroup<W> {
         let is_share = self.kind == GroupKind::Share;
         let (code, why) = match ask {
             _ if self.is_dead(in_log) => return None,
+            // A group that has never had a member may still become a share group.
             Ask::ShareHeartbeat(_)
                 if !is_share && (self.generation != 0 || self.state != GroupState::Empty) =>
             {
@@ -116,6 +117,7 @@ impl<W> LiveGroup<W> {
             Some(topics.by_id[topics.ids.get(name)?].partitions)
         };
         let read = self.totals.topics.iter().filter(|_| self.kind == GroupKind::Share);
+        // Each member lists each of its topics: about 96 bytes, the name, and 4 for each partition.
         read.map(|(name, members)| members * (96 + name.len() + 4 * partitions(name).unwrap_or(1)))
             .sum()
     }

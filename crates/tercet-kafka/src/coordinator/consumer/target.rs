@@ -1,5 +1,9 @@
 //! Computes the target assignment after the members, their subscriptions or the topics have
 //! changed. The requests of the members drive this, and each does a bounded part.
+//!
+//! The *target* says which member is to have each partition. `update_target` takes three steps:
+//! it matches the members' patterns with the topics, which may take many requests; it collects the
+//! subscribers of each topic; and it lets an assignor divide the partitions among them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,8 +23,8 @@ use crate::coordinator::snapshot::{GROUP_BYTES_MAX, PatternKey};
 const SUBSCRIPTIONS_MAX: usize = 1 << 19;
 /// The most different patterns in a group.
 pub(super) const PATTERNS_MAX: usize = 16;
-/// A group with more subscriptions and partitions pauses for a microsecond each before its next
-/// target.
+/// A group with more subscriptions and partitions than this pauses before its next target, for a
+/// microsecond for each of them.
 const UNPACED_MAX: usize = 4096;
 const BACKOFF: Duration = Duration::from_secs(1);
 const TOO_LARGE: &str =
@@ -32,12 +36,15 @@ pub(in crate::coordinator) struct TargetWork {
     /// Whether the members or their subscriptions have changed since it was computed. Only this is
     /// stored.
     pub(in crate::coordinator) is_outdated: bool,
+    /// Whether a pattern has not been matched with all topics yet.
     pub(super) is_matching: bool,
     /// The reason why it cannot be computed. The members then keep what they have.
     pub(super) obstacle: Option<&'static str>,
     /// The version of the topics for which it is right.
     version: Option<u64>,
+    /// The end of the pause after a large computation, or after a failed one.
     not_before: Duration,
+    /// The topics that each pattern has matched so far.
     matches: BTreeMap<PatternKey, Matches>,
 }
 
@@ -233,6 +240,8 @@ impl<W> LiveGroup<W> {
         self.assignment.drop_unused();
         self.protocol = assignor.name().to_owned();
         self.revision += 1;
+        // A member looks at its target only when it lacks the group's epoch. So the epoch must rise
+        // if any member has it already.
         if self.members.values().any(|member| member.epochs().current == self.assignment.epoch) {
             self.raise_epoch();
         }

@@ -13,9 +13,10 @@ use crate::coordinator::snapshot::PatternKey;
 pub(in crate::coordinator) struct KnownTopics {
     /// It grows with each change.
     pub(super) version: u64,
+    /// The id of each topic, which is that of the stream of its partition 0.
     pub(super) ids: BTreeMap<Name, u64>,
     pub(super) by_id: BTreeMap<u64, KnownTopic>,
-    /// [`Catalog::stream_counts`] of the newest catalog that was seen.
+    /// The numbers of created and of deleted streams in the newest catalog that was seen.
     counts: (u64, u64),
 }
 
@@ -65,7 +66,9 @@ impl KnownTopics {
 #[derive(Default, Debug)]
 pub(super) struct Matches {
     pub(super) ids: Vec<u64>,
+    /// The memory of `ids`.
     pub(super) charge: Option<MemoryCharge>,
+    /// The lowest id that it has not looked at.
     next_id: u64,
 }
 
