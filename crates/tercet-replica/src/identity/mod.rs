@@ -283,7 +283,7 @@ impl Identity {
         out.put_u8(u8::from(self.cluster_id.is_some()));
         out.put_u128_le(self.cluster_id.unwrap_or_default());
         put_text(&mut out, &self.cluster_name);
-        out.put_u8(u8::try_from(self.members.len()).expect("a cluster has at most 7 members"));
+        out.put_u8(u8::try_from(self.members.len()).expect("a cluster has few members"));
         for (node, incarnation) in &self.members {
             out.put_u8(node.slot());
             out.put_u128_le(incarnation.0);

@@ -58,8 +58,8 @@ use crate::version::{PeerVersions, VERSION_MIN};
 
 /// The size of the entries that are read at a time, in bytes.
 const READ_BYTES: u64 = 4 << 20;
-/// The directory for the files of a node that lost its state. They are kept for people, and no node
-/// reads them.
+/// The directory for the files of a node that lost its state. They are kept for people and for
+/// `tercet recover`.
 pub(crate) const LOST_DIR: &str = "lost";
 
 impl<D: Disk> Replica<D> {
