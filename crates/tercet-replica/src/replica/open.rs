@@ -695,7 +695,11 @@ fn check_identity(identity: &Identity, config: &ReplicaConfig) -> Result<(), Ope
 
 /// Moves the files of an earlier incarnation away, and then records that in the identity. Returns
 /// the new count of the identity's stores.
-fn settle<D: Disk>(disk: &mut D, identity: &mut Identity, count: u64) -> Result<u64, OpenError> {
+fn set_remains_aside<D: Disk>(
+    disk: &mut D,
+    identity: &mut Identity,
+    count: u64,
+) -> Result<u64, OpenError> {
     set_aside(disk).map_err(io("set the remains of the old log aside"))?;
     identity.has_remains = false;
     identity.store(disk, count + 1)?;
