@@ -11,7 +11,9 @@ use crate::wire::{Reader, Writer};
 pub(super) use super::end_txn::CODES;
 
 pub(super) fn decode(r: &mut Reader) -> Option<Request> {
-    Some(Request::AddOffsetsToTxn(Transactor::decode(r)?, r.string()?))
+    let transactor = Transactor::decode(r)?;
+    let group = r.string()?;
+    Some(Request::AddOffsetsToTxn(transactor, group))
 }
 
 pub(super) fn encode<'w>(w: &'w mut Writer, code: &Code) -> &'w mut Writer {

@@ -240,18 +240,20 @@ fn called_method(
     name: &str,
 ) -> Result<&'static Method, Fault> {
     let method = find(lab::methods(context), name)?;
-    if !caller.name.is_anonymous() {
-        let default = ReadSource::default().name;
-        let scope = match name {
-            "SubmitValue" | "GetLog" => Scope::Stream(&default),
-            _ if name.starts_with("system.") => Scope::Any,
-            _ => Scope::Cluster,
-        };
-        allow(&context.node, caller, method.right, scope, format_args!("{name}"))
-            .map_err(|error| fault_of(&error))?;
+    // In a cluster with a secret, the port has refused each caller without a name. In one without,
+    // nobody has rights, and only the methods that stage failures are guarded: by the lab's token.
+    if caller.name.is_anonymous() {
+        lab::check_token(context, headers, name)?;
         return Ok(method);
     }
-    lab::check_token(context, headers, name)?;
+    let default = ReadSource::default().name;
+    let scope = match name {
+        "SubmitValue" | "GetLog" => Scope::Stream(&default),
+        _ if name.starts_with("system.") => Scope::Any,
+        _ => Scope::Cluster,
+    };
+    allow(&context.node, caller, method.right, scope, format_args!("{name}"))
+        .map_err(|error| fault_of(&error))?;
     Ok(method)
 }
 

@@ -24,7 +24,7 @@ pub struct EntryEffects {
 }
 
 impl CatalogReplay {
-    /// Describes the next entry. Unless `all` is set, it names only what can remove records.
+    /// Describes the next entry. Unless `all` is set, it names only what can remove records or offsets.
     pub fn effects(&self, entry: &Entry, all: bool) -> EntryEffects {
         let body = EntryBody::of(entry);
         let seqs = entry.header.first_seq..entry.header.next_seq();
@@ -45,13 +45,14 @@ impl CatalogReplay {
                 .or(created.get(&id))
                 .map_or_else(|| format!("the stream with id {id}"), ToString::to_string)
         };
-        // The trims of a group's own stream are many, and no user asks for them.
-        let is_internal = |id| {
+        // An internal stream without an owner has the members of a group, or an unfinished base. Its
+        // trims are many, and no user asks for them.
+        let has_no_owner = |id| {
             self.catalog()
                 .is_some_and(|catalog| catalog.get(id).is_some() && catalog.owner_of(id).is_none())
         };
         let changes = body.changes().filter_map(|(id, change)| match change {
-            Change::Delete | Change::Trim(_) | Change::Settings(_) if !all && is_internal(id) => {
+            Change::Delete | Change::Trim(_) | Change::Settings(_) if !all && has_no_owner(id) => {
                 None
             }
             Change::Delete => Some(format!("deletes {}", name(id))),

@@ -53,18 +53,20 @@ impl<W> LiveGroup<W> {
     /// cannot get the one that it had.
     pub(in crate::coordinator) fn outdate_target(&mut self) {
         if self.state == GroupState::Consumer {
+            // A share group needs no target: each member reads all partitions of its topics.
             self.target.is_outdated = self.kind != GroupKind::Share;
             self.raise_epoch();
         }
     }
 
+    /// The epoch of the target is the generation in which it was last changed.
     fn raise_epoch(&mut self) {
         self.raise_fence();
         self.assignment.epoch = self.generation;
     }
 
     /// Makes the log refuse the commits that were permitted so far, unless they come before this
-    /// change.
+    /// change. The generation is that fence, and a new revision has the group stored.
     pub(super) const fn raise_fence(&mut self) {
         self.generation = self.generation.saturating_add(1);
         self.revision += 1;
