@@ -901,6 +901,9 @@ pub struct CountPartitionsResponse {
     /// It is 0 if there is no such topic.
     #[prost(uint32, tag = "1")]
     pub partitions: u32,
+    /// The version of the cluster. A node of 0.4.0 leaves it out.
+    #[prost(uint32, tag = "2")]
+    pub cluster_version: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AcquireRequest {

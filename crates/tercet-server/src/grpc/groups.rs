@@ -46,5 +46,6 @@ async fn count_partitions(mut call: GrpcCall) -> CallResult {
     let linearizable = false;
     let ids = call.context.partition_ids(topic, linearizable, call.deadline()).await?;
     let partitions = ids.len().try_into().expect("a topic has few partitions");
-    answer(v1::CountPartitionsResponse { partitions })
+    let cluster_version = call.context.node.condition.borrow().version;
+    answer(v1::CountPartitionsResponse { partitions, cluster_version })
 }

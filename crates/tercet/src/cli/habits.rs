@@ -61,7 +61,7 @@ const OPTIONS: [(&str, &str); 10] = [
         "-o -w --output --format --write-out --offset",
         "--json prints JSON; a read begins at --since, --last or --from",
     ),
-    ("-t --topic", "--stream NAME names a stream, which is the first partition of its topic"),
+    ("-t --topic", "--stream NAME names a topic, and NAME:0 its first partition"),
     ("-n -c --num --count --max-messages", "--limit N ends a read after so many records"),
     ("-f --follow", READ),
     ("-k", "the key of a record is --record-key"),

@@ -1,7 +1,5 @@
 //! `tercet submit`.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use tercet_client::{ApiError, Client, Reason, StreamHandle, SubmitOptions, Submitted, v1};
 use tercet_replica::unescape_value;
@@ -9,11 +7,8 @@ use tercet_streams::Name;
 
 use super::args::SubmitArgs;
 use super::submit_lines::{self, Syntax};
-use crate::cli::connect::open;
+use crate::cli::connect::{CONNECT, open, refuse_older_nodes};
 use crate::output::{self, Failure, api_failure};
-
-/// The time limit for opening a connection.
-pub(crate) const CONNECT: Duration = Duration::from_millis(500);
 
 /// The stream that a submit appends to, and the key and headers of each record.
 pub(crate) struct Target {
@@ -49,6 +44,10 @@ pub(crate) async fn submit(args: SubmitArgs, json: bool) -> anyhow::Result<u8> {
     let key = args.record_key.map(Bytes::from);
     let template = v1::NewRecord { key, headers: args.headers, ..v1::NewRecord::default() };
     let target = Target { client: open(&args.nodes)?, stream: args.stream, template };
+    let may_have_keys = target.template.key.is_some() || args.from_json;
+    if may_have_keys && let Some(name) = &target.stream {
+        refuse_older_nodes(&target.client, name).await?;
+    }
     let options = SubmitOptions {
         key: args.key,
         expect_next: args.expect,

@@ -31,7 +31,14 @@ fn follow_an_old_leader(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> 
     }
     ensure!(succeeds("read --stream t")? == "first\n");
 
+    // Whoever leads, an old node would take these for the first partition.
     succeeds("transfer 1")?;
+    let tombstone = "submit --stream t --record-key milk --tombstone";
+    for words in [keyed, tombstone, "trim --stream t --keep 0"] {
+        let (is_ok, _, errors) = run(TERCET, cluster, words)?;
+        ensure!(!is_ok && errors.contains("name only new nodes"), "{words}: {errors}");
+    }
+    ensure!(succeeds("read --stream t")? == "first\n");
     succeeds(keyed)?;
     ensure!(succeeds("read --stream t:3")? == "keyed\n");
     Ok(())
