@@ -15,6 +15,9 @@ use crate::{cargo, target};
 
 const PATCHES: &str = "seeded-bugs";
 
+/// The arguments by which cargo selects the program that searches seeds.
+const SIMULATOR: [&str; 3] = ["--package", "tercet-sim", "--bin=first-failure"];
+
 /// The profile of the finders. Each bug costs a build and mostly a short search, so the build is
 /// incremental.
 const PROFILE: &str = r#"
@@ -112,6 +115,7 @@ pub(crate) fn run(
     println!("\n== seeded bugs");
     let begun = Instant::now();
     let scratch = Scratch::lock()?;
+    scratch.build_control()?;
     println!(
         "{:<5} {:<32} {:<34} {:>10} {:>10}",
         "bug", "looked for by", "found by", "median", "budget"
@@ -214,7 +218,7 @@ impl Search {
     /// Returns the arguments by which cargo selects the program.
     fn program(&self) -> [&str; 3] {
         match self {
-            Self::Simulator { .. } => ["--package", "tercet-sim", "--bin=first-failure"],
+            Self::Simulator { .. } => SIMULATOR,
             Self::Model { .. } => ["--package", "tercet-model", "--bin=tercet-model"],
             Self::Test { package, .. } => ["--package", package, "--test=tests"],
         }
@@ -271,9 +275,32 @@ impl Scratch {
         succeed(&mut self.cargo("build", program)).map(drop)
     }
 
+    /// Returns the path of the simulator that has no seeded bug.
+    fn control(&self) -> PathBuf {
+        self.tree.with_file_name("control")
+    }
+
+    fn build_control(&self) -> anyhow::Result<()> {
+        self.reset()?;
+        self.build(SIMULATOR)?;
+        let built = self.tree.with_file_name("target").join("seeded/first-failure");
+        fs::copy(built, self.control()).context("keep the simulator without a bug")?;
+        Ok(())
+    }
+
+    /// Checks that a seed passes without the bug. Otherwise it would seem to find every bug.
+    fn check_control(&self, preset: &str, profile: &str, seed: u64) -> anyhow::Result<()> {
+        let mut control = Command::new(self.control());
+        let text = succeed(control.args([preset, profile, &seed.to_string(), "1"]))?;
+        ensure!(verdict(&text)?.is_none(), "this seed also fails without the bug:\n{text}");
+        Ok(())
+    }
+
     /// Searches at most `most` seeds or states.
     fn search(&self, search: &Search, start: u64, most: u64) -> anyhow::Result<Option<Found>> {
-        let (first, most) = ((start * 1_000_000).to_string(), most.to_string());
+        let first_seed = start * 1_000_000;
+        let first = first_seed.to_string();
+        let most = most.to_string();
         let (verb, arguments): (_, &[&str]) = match search {
             Search::Simulator { preset, profile } => ("run", &[preset, profile, &first, &most]),
             Search::Model { suite } => ("run", &["--suite", suite, "--states", &most, "--out=.."]),
@@ -281,7 +308,12 @@ impl Scratch {
         };
         let output = self.cargo(verb, search.program()).arg("--").args(arguments).output()?;
         let text = String::from_utf8_lossy(&output.stdout);
-        verdict(&text).with_context(|| format!("{text}{}", String::from_utf8_lossy(&output.stderr)))
+        let errors = String::from_utf8_lossy(&output.stderr);
+        let found = verdict(&text).with_context(|| format!("{text}{errors}"))?;
+        if let (Search::Simulator { preset, profile }, Some(found)) = (search, &found) {
+            self.check_control(preset, profile, first_seed + found.count - 1)?;
+        }
+        Ok(found)
     }
 }
 
