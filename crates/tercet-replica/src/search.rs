@@ -286,6 +286,7 @@ impl State {
                         cluster_id: own.cluster_id.unwrap(),
                         generation: own.generation,
                         members: own.members.clone(),
+                        version: own.version,
                         voters: NODES,
                         consent,
                     };

@@ -57,18 +57,30 @@ fn a_new_cluster_has_the_newest_version_that_all_founders_speak() {
 }
 
 #[test]
-fn a_new_cluster_whose_maker_is_wiped_at_once_needs_an_upgrade() {
-    let mut world = World::new(WorldConfig::new(3, 1));
-    world.node_ids().into_iter().for_each(|id| start(&mut world, id));
-    let runs_raft = |world: &World| [2, 3].iter().all(|slot| world.status(node(*slot)).is_some());
-    assert!(run_until(&mut world, 4_000, runs_raft));
-    // Only n1 knows the version, until it sends a message of Raft.
-    restart_wiped(&mut world, node(1), Wipe::Directory);
-    submit_anywhere(&mut world, 1, &[value("first")]);
-    assert!(run_until(&mut world, 10_000, converged));
-    assert_eq!(versions(&mut world), [VERSION_MIN; 3]);
-    assert_eq!([upgrade(&mut world), upgrade(&mut world)], [Ok(true), Ok(false)]);
-    assert_eq!(versions(&mut world), [VERSION_MAX; 3]);
+fn a_new_cluster_keeps_its_version_if_its_maker_is_wiped_at_once() {
+    // A founder that restarts misses the maker's `Start`, and learns of the cluster by asking.
+    for misses_start in [false, true] {
+        let mut world = World::new(WorldConfig::new(3, 1));
+        for id in world.node_ids() {
+            start(&mut world, id);
+        }
+        let runs_raft = |world: &World, slot| world.status(node(slot)).is_some();
+        assert!(run_until(&mut world, 4_000, |world| runs_raft(world, 1)));
+        if misses_start {
+            for id in [node(2), node(3)] {
+                assert!(world.status(id).is_none());
+                world.crash(id, CrashSurvival::None);
+            }
+            run_ms(&mut world, 20);
+            start(&mut world, node(2));
+            start(&mut world, node(3));
+        }
+        assert!(run_until(&mut world, 4_000, |world| runs_raft(world, 2) && runs_raft(world, 3)));
+        restart_wiped(&mut world, node(1), Wipe::Directory);
+        submit_anywhere(&mut world, 1, &[value("first")]);
+        assert!(run_until(&mut world, 10_000, converged));
+        assert_eq!(versions(&mut world), [VERSION_MAX; 3], "{misses_start}");
+    }
 }
 
 #[test]

@@ -198,6 +198,7 @@ fn every_message() -> Vec<PeerMessage> {
             cluster_id: 9,
             generation,
             members,
+            version: 6,
             voters,
             slots: NodeSet::EMPTY,
             consent,
@@ -222,7 +223,7 @@ fn every_message() -> Vec<PeerMessage> {
             left_out: NodeSet::EMPTY,
         },
         FormMessage::GenesisAck { cluster_id: 9, version_max: VERSION_MAX },
-        FormMessage::Start { cluster_id: 9 },
+        FormMessage::Start { cluster_id: 9, version: 6 },
         FormMessage::Out { incarnation: Incarnation(1), is_removed: false },
         FormMessage::Out { incarnation: Incarnation(1), is_removed: true },
     ] {

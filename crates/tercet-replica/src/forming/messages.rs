@@ -30,6 +30,8 @@ pub enum Standing {
         generation: Generation,
         /// The members at the beginning of that generation.
         members: BTreeMap<NodeId, Incarnation>,
+        /// The version of the cluster.
+        version: u32,
         /// The number of members that vote now.
         voters: usize,
         /// The members now. Empty if the sender does not say.
@@ -150,6 +152,8 @@ pub enum FormMessage {
     Start {
         /// The id of the cluster that starts.
         cluster_id: u128,
+        /// The version with which it starts.
+        version: u32,
     },
     /// Reports that a committed entry took the receiver's disk out.
     Out {

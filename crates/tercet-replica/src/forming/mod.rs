@@ -57,7 +57,7 @@ pub use self::messages::{Consent, FormMessage, Standing, UnconfirmedGenesis};
 use self::order::FormOrder;
 pub use self::order::Formation;
 use crate::identity::{Generation, Identity, IdentityState, RecoveryPlan};
-use crate::version::VERSION_MAX;
+use crate::version::{VERSION_MAX, VERSION_MIN};
 
 /// An action that [`Forming`] requests from the replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -413,11 +413,11 @@ impl Forming {
             }
             // This node is not a member yet, so it has nothing to give up.
             FormMessage::Out { .. } | FormMessage::Agreed { .. } => {}
-            FormMessage::Start { cluster_id } => {
+            FormMessage::Start { cluster_id, version } => {
                 if self.identity.state == IdentityState::Fresh
                     && self.identity.cluster_id == Some(cluster_id)
                 {
-                    self.become_voter(&mut steps);
+                    self.become_voter(version, &mut steps);
                 }
             }
         }
@@ -512,7 +512,7 @@ impl Forming {
     /// too, and joins it. But if this node waits for a later generation, or is to begin one, a
     /// majority must report in the current round that it has a leader there.
     fn on_known(&mut self, from: NodeId, steps: &mut Vec<FormStep>) {
-        let Standing::Known { cluster_id, generation, members, consent, .. } =
+        let Standing::Known { cluster_id, generation, members, version, consent, .. } =
             self.answers[&from].standing.clone()
         else {
             return;
@@ -567,7 +567,7 @@ impl Forming {
         self.identity.generation = generation;
         self.identity.members = members;
         if from_the_start {
-            self.become_voter(steps);
+            self.become_voter(version, steps);
         } else {
             self.identity.state = IdentityState::Quarantined;
             steps.push(FormStep::Store(self.identity.clone()));
@@ -713,9 +713,6 @@ impl Forming {
             return;
         }
         let cluster_id = self.identity.cluster_id.expect("checked above");
-        let starts =
-            self.voters().map(|peer| FormStep::Send(peer, FormMessage::Start { cluster_id }));
-        let starts: Vec<FormStep> = starts.collect();
         // A later generation keeps its version, so that a recovery or a restore forbids no
         // rollback.
         if !self.is_survivor() {
@@ -724,11 +721,15 @@ impl Forming {
         self.identity.state = IdentityState::Voter;
         self.identity.plan = RecoveryPlan::default();
         steps.push(FormStep::Store(self.identity.clone()));
-        steps.extend(starts);
+        let start = FormMessage::Start { cluster_id, version: self.identity.version };
+        steps.extend(self.voters().map(|peer| FormStep::Send(peer, start.clone())));
         steps.push(FormStep::Done);
     }
 
-    fn become_voter(&mut self, steps: &mut Vec<FormStep>) {
+    /// Makes this founder a voter. It stores the version of the cluster before it votes, because
+    /// the maker may be lost before it has told that version in a message of Raft.
+    fn become_voter(&mut self, version: u32, steps: &mut Vec<FormStep>) {
+        self.identity.version = version.clamp(VERSION_MIN, self.version_max);
         self.identity.state = IdentityState::Voter;
         steps.push(FormStep::Store(self.identity.clone()));
         steps.push(FormStep::Done);
@@ -774,6 +775,7 @@ mod tests {
                 cluster_id: 9,
                 generation,
                 members: members.clone(),
+                version: VERSION_MAX,
                 voters: slots.len(),
                 consent: Consent::Waits,
             };

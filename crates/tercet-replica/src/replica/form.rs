@@ -84,6 +84,7 @@ impl<D: Disk> Replica<D> {
                     cluster_id: log.cluster_id,
                     generation: own.generation,
                     members: own.members.clone(),
+                    version: own.version,
                     voters: raft.table().voters().len(),
                     slots: raft.table().slots.keys().copied().collect(),
                     consent,

@@ -184,6 +184,9 @@ struct WireForm {
     /// For 1: whether an operator has told the sender to form a new cluster.
     #[prost(bool, tag = "14")]
     orders: bool,
+    /// For 3 and 6: the version of the cluster; 0 if the sender does not say.
+    #[prost(uint32, tag = "15")]
+    version: u32,
 }
 
 pub(crate) fn id_bytes(id: u128) -> Bytes {
@@ -468,12 +471,14 @@ fn form_to_wire(incarnation: Incarnation, message: &FormMessage) -> WireForm {
         }
         FormMessage::Answer {
             round,
-            standing: Standing::Known { cluster_id, generation, members, voters, slots, consent },
+            standing:
+                Standing::Known { cluster_id, generation, members, version, voters, slots, consent },
         } => {
             wire.round = *round;
             wire.cluster_id = id_bytes(*cluster_id);
             wire.generation = generation_to_wire(generation);
             wire.members = members_to_wire(members);
+            wire.version = *version;
             wire.voters = u32::try_from(*voters).expect("at most 63");
             wire.slots = slots.bits();
             wire.consent = match consent {
@@ -504,7 +509,8 @@ fn form_to_wire(incarnation: Incarnation, message: &FormMessage) -> WireForm {
             wire.cluster_id = id_bytes(*cluster_id);
             5
         }
-        FormMessage::Start { cluster_id } => {
+        FormMessage::Start { cluster_id, version } => {
+            wire.version = *version;
             wire.cluster_id = id_bytes(*cluster_id);
             6
         }
@@ -547,6 +553,7 @@ fn form_of(wire: &WireForm) -> Result<PeerMessage, WireError> {
                 cluster_id: cluster_id()?,
                 generation: generation()?,
                 members: members_of(&wire.members)?,
+                version: wire.version,
                 voters: wire.voters as usize,
                 slots: NodeSet::from_bits(wire.slots),
                 consent,
@@ -560,7 +567,7 @@ fn form_of(wire: &WireForm) -> Result<PeerMessage, WireError> {
             left_out: NodeSet::from_bits(wire.slots),
         },
         5 => FormMessage::GenesisAck { cluster_id: cluster_id()?, version_max: wire.version_max },
-        6 => FormMessage::Start { cluster_id: cluster_id()? },
+        6 => FormMessage::Start { cluster_id: cluster_id()?, version: wire.version },
         7 => FormMessage::Agreed { round, generation: generation()? },
         8 => FormMessage::Out {
             incarnation: Incarnation(id_of(&wire.out)?),
@@ -797,6 +804,7 @@ mod tests {
                 cluster_id: 5,
                 generation: Generation::first(5),
                 members: members.clone(),
+                version: 6,
                 voters: 5,
                 slots: NodeSet::from_bits(6),
                 consent,
@@ -827,7 +835,7 @@ mod tests {
                 left_out: NodeSet::from_bits(16),
             },
             FormMessage::GenesisAck { cluster_id: 5, version_max: 3 },
-            FormMessage::Start { cluster_id: 5 },
+            FormMessage::Start { cluster_id: 5, version: 6 },
             FormMessage::Out { incarnation: Incarnation(9), is_removed: true },
         ] {
             let sent = PeerMessage::Form { incarnation: Incarnation(7), message };
