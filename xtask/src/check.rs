@@ -106,7 +106,7 @@ const GRADES: &str = "own_node::";
 
 /// These tests expect only the elections that they stage. Beside a busy test, a leader can miss the
 /// paper's short election timeout.
-const LAB: [&str; 3] = ["lab::scenarios::", "lab_hosts::", "sheet::"];
+const LAB: [&str; 4] = ["lab::scenarios::", "lab_hosts::", "sheet::", "xmlrpc_stages_failures"];
 
 fn faults(command: impl Fn() -> Command) -> anyhow::Result<()> {
     let later = HEAVY.into_iter().chain(LAB).chain([GRADES]).flat_map(|name| ["--skip", name]);

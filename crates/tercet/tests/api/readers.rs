@@ -51,6 +51,8 @@ async fn delete_and_purge(stream: &StreamHandle, key: &'static str) -> anyhow::R
     let last = set(&format!("after {key}"), "last");
     let purged_seq = stream.append([NewRecord::tombstone(key), last]).await?.last_seq;
     compact(stream).await?;
+    // The second pass removes the tombstone. Unasked, it would wait ten times as long as the first took.
+    compact(stream).await?;
     await_info(stream, |info| {
         info.compaction.is_some_and(|compaction| compaction.purged_seq == purged_seq)
     })
