@@ -11,7 +11,7 @@ pub(crate) fn obstacle() -> Option<String> {
 }
 
 pub(crate) fn run() -> anyhow::Result<()> {
-    step("build", &mut cargo(&["build", "--release", "--locked", "--quiet", "--bin=tercet"]))?;
+    crate::program()?;
     step(
         "an aged cluster",
         &mut cargo(&[

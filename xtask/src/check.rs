@@ -7,7 +7,8 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 
 use crate::{
-    cargo, deploy, e2e_command, kafka, page, program, python, skipped, step, target, wasm,
+    TEST_PROGRAM, cargo, deploy, e2e_command, kafka, page, program, python, skipped, step, target,
+    wasm,
 };
 
 /// The end-to-end tests that keep the disk busy. Beside them, the syncs of other tests would stall and
@@ -20,13 +21,22 @@ pub(crate) fn all(with_cargo_test: bool) -> anyhow::Result<()> {
         cargo_test()?;
     }
     beside_lints(|| {
-        // The tests of Python and deploy/ mostly wait. They end before the browser starts, because deploy/ adds
-        // network interfaces, and Chromium then drops its requests.
-        let wasm_and_java = || wasm::check().and_then(|()| kafka::check());
-        both(wasm_and_java, || both(python::check, || deploy::run(&deploy::Args::default())))?;
-        page::check()?;
-        // The first step of the faults also has the slow tests of the crates.
-        both(seeds, || faults(|| cargo(&["test", "--tests", "--locked", "--", "--ignored"])))
+        let program = program()?;
+        both(|| seeds(&program), || on_real_processes(&program))
+    })
+}
+
+fn on_real_processes(program: &Path) -> anyhow::Result<()> {
+    // The tests of Python and deploy/ mostly wait. They end before the browser starts, because deploy/ adds
+    // network interfaces, and Chromium then drops its requests.
+    let wasm_and_java = || wasm::check().and_then(|()| kafka::check());
+    both(wasm_and_java, || both(python::check, || deploy::run(&deploy::Args::default())))?;
+    page::check()?;
+    // The first step of the faults also has the slow tests of the crates.
+    faults(|| {
+        let mut command = cargo(&["test", "--tests", "--locked", "--", "--ignored"]);
+        command.env(TEST_PROGRAM, program);
+        command
     })
 }
 
@@ -48,12 +58,11 @@ fn at_lowest_priority(program: &Path) -> Command {
     command
 }
 
-fn seeds() -> anyhow::Result<()> {
-    let program = program()?;
+fn seeds(program: &Path) -> anyhow::Result<()> {
     // 500 seeds are enough to meet every fault and every rare state.
-    step("simulator", at_lowest_priority(&program).args(["sim", "--seeds", "1..500"]))?;
+    step("simulator", at_lowest_priority(program).args(["sim", "--seeds", "1..500"]))?;
     let with_streams = ["sim", "--streams", "--seeds", "1..250"];
-    step("simulator, with streams", at_lowest_priority(&program).args(with_streams))
+    step("simulator, with streams", at_lowest_priority(program).args(with_streams))
 }
 
 pub(crate) fn verify() -> anyhow::Result<()> {
@@ -89,8 +98,9 @@ pub(crate) fn e2e(
     scale: Option<String>,
     seed: Option<String>,
 ) -> anyhow::Result<()> {
+    let program = program()?;
     let command = || {
-        let mut command = e2e_command();
+        let mut command = e2e_command(&program);
         command.envs(scale.iter().map(|scale| ("TERCET_E2E_SCALE", scale)));
         command.envs(seed.iter().map(|seed| ("TERCET_E2E_SEED", seed)));
         command

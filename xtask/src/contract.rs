@@ -3,17 +3,17 @@
 
 use std::process::Command;
 
-use crate::{cargo, dist, step};
+use crate::{dist, program, step};
 
 const TEST: &str = "conformance/openapi";
 
 pub(crate) fn run(seed: u64) -> anyhow::Result<()> {
-    step("the program", &mut cargo(&["build", "--release", "--locked", "--quiet"]))?;
+    let tercet = program()?;
     let programs = dist::environment("target/contract-tools")?;
     let requirements = format!("{TEST}/requirements.txt");
     step("Schemathesis", dist::pip(&programs).args(["--requirement", &requirements]))?;
     let mut check = Command::new(programs.join("python"));
-    check.args([&format!("{TEST}/run.py"), "target/release/tercet", &seed.to_string()]);
+    check.arg(format!("{TEST}/run.py")).arg(tercet).arg(seed.to_string());
     check.env("PYTHONPATH", std::path::absolute("python")?);
     step("the contract of HTTP", check.env("PYTHONDONTWRITEBYTECODE", "1"))
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::{exists, output, program, skipped, step, target};
+use crate::{TEST_PROGRAM, exists, output, program, skipped, step, target};
 
 /// The packages of conda-forge that the nightly checks need, each with one of its programs.
 const TOOLS: [(&str, &str); 5] = [
@@ -49,7 +49,7 @@ fn tests(args: &Args) -> anyhow::Result<Vec<String>> {
         let folders = std::env::split_paths(&path).chain([install()?]);
         tests.arg("--pattern=nightly_*.py").env("PATH", std::env::join_paths(folders)?);
     }
-    tests.env("TERCET_TEST_PROGRAM", args.program.clone().map_or_else(program, Ok)?);
+    tests.env(TEST_PROGRAM, args.program.clone().map_or_else(program, Ok)?);
     let list = skipped::file().with_extension("deploy");
     fs::write(&list, "")?;
     let tested = step("the files of deploy/", tests.env(skipped::VARIABLE, &list));

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 
-use crate::{built_with, cargo, exists};
+use crate::{cargo, exists};
 
 /// Counters at every edge, a table of places, and the operands of comparisons, so that the fuzzer
 /// sees which bytes a comparison wants.
@@ -324,5 +324,9 @@ fn merge(target: &Target) -> anyhow::Result<()> {
 
 /// Returns the command that runs the targets' own program, which needs no fuzzer.
 fn plain() -> anyhow::Result<Command> {
-    built_with("replay", "tercet-fuzz").map(Command::new)
+    // Cargo builds it with its test, so it shares the dependencies of all tests.
+    let build = ["test", "--test=replay", "--locked", "--quiet", "--no-run"];
+    crate::step("build of tercet-fuzz", &mut cargo(&build))?;
+    let program = std::path::absolute(crate::target().join("debug/tercet-fuzz"))?;
+    Ok(Command::new(program))
 }

@@ -214,7 +214,7 @@ fn clients() -> anyhow::Result<()> {
         "kafkajs",
         npm.args(["install", "--no-audit", "--no-fund", "--prefix"]).arg(&tools).arg("kafkajs"),
     )?;
-    let mut test = e2e_command();
+    let mut test = e2e_command(&program()?);
     test.env("TERCET_KAFKA_CLIENTS", "kcat,confluent,kafka_python,aiokafka,kafkajs");
     test.env("TERCET_TEST_PYTHON", programs.join("python"))
         .env("NODE_PATH", tools.join("node_modules"));

@@ -1,7 +1,8 @@
 //! The commands of a maintainer. Only `fix`, `tables --write`, `bench-guard --update` and `fuzz --update`
 //! write into the source tree.
 //!
-//! The tests are built with the profile `dev`, and long searches with `release` or `bench`.
+//! The tests are built with the profile `dev`, the program that they run with `release`, and long
+//! searches with `bench`.
 #![allow(clippy::print_stdout, reason = "a tool for people")]
 
 mod aged;
@@ -27,7 +28,7 @@ mod site;
 mod skipped;
 mod wasm;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::Instant;
 
@@ -246,23 +247,27 @@ fn swarm_command() -> Command {
     cargo(&["run", "--profile=bench", "--locked", "--quiet", "--", "sim"])
 }
 
-/// The arguments that follow are those of the test program. It is the one that `cargo test` builds: for
-/// one package alone, Cargo would build most dependencies again, with fewer features.
-fn e2e_command() -> Command {
-    cargo(&["test", "--test", "e2e", "--locked", "--", "--include-ignored"])
+/// Returns the command of the end-to-end tests. The arguments that follow are those of the test program.
+///
+/// The tests are those that `cargo test` builds: for one package alone, Cargo would build most
+/// dependencies again, with fewer features.
+fn e2e_command(program: &Path) -> Command {
+    let mut command = cargo(&["test", "--test", "e2e", "--locked", "--", "--include-ignored"]);
+    command.env(TEST_PROGRAM, program);
+    command
 }
 
-/// Builds the program as the end-to-end tests run it, and returns its path.
+/// Tells the tests in `crates/tercet` and `deploy/` which program they run.
+const TEST_PROGRAM: &str = "TERCET_TEST_PROGRAM";
+
+/// Builds the program as users do, and returns its path.
+///
+/// All checks with real processes run this one. Its nodes need so much less processor time than
+/// those of `cargo test` that the second build pays.
 fn program() -> anyhow::Result<PathBuf> {
-    built_with("e2e", "tercet")
-}
-
-/// Builds a test, and returns the path of the program that Cargo builds with it. So the program shares
-/// the dependencies of all tests.
-fn built_with(test: &str, program: &str) -> anyhow::Result<PathBuf> {
-    let build = ["test", "--test", test, "--locked", "--quiet", "--no-run"];
-    step(&format!("build of {program}"), &mut cargo(&build))?;
-    Ok(std::path::absolute(target().join("debug").join(program))?)
+    let build = ["build", "--release", "--locked", "--quiet", "--bin=tercet"];
+    step("build of tercet", &mut cargo(&build))?;
+    Ok(std::path::absolute(target().join("release/tercet"))?)
 }
 
 /// The directory of everything that is built.

@@ -142,7 +142,7 @@ impl Part {
             Self::Model => build(model_command().arg("--list")),
             Self::Fuzz if !exists("c++") => Ok(()),
             Self::Fuzz => fuzz::build(&[]).map(drop),
-            Self::Processes => build(e2e_command().arg("--list")),
+            Self::Processes => build(e2e_command(&crate::program()?).arg("--list")),
             Self::Deploy => crate::program().map(drop),
             Self::Packages => dist::build(),
             Self::Tests
@@ -566,6 +566,7 @@ fn fuzz_targets(ends: Instant, out: &mut Outcome) -> anyhow::Result<()> {
 }
 
 fn processes(seed: u64, ends: Instant, out: &mut Outcome) -> anyhow::Result<()> {
+    let program = crate::program()?;
     for (at, (name, what)) in PROCESSES.iter().enumerate() {
         if left(ends).is_zero() {
             out.not_run.push(format!("{name}: the time was over"));
@@ -573,7 +574,7 @@ fn processes(seed: u64, ends: Instant, out: &mut Outcome) -> anyhow::Result<()> 
         }
         let seconds = share(ends, PROCESSES.len() - at).as_secs().max(1).to_string();
         let seed = seed.wrapping_add(at as u64).to_string();
-        let mut command = e2e_command();
+        let mut command = e2e_command(&program);
         command.args([name, "--test-threads=1", "--nocapture"]);
         command.env("TERCET_E2E_SCALE", SCALE);
         command.env("TERCET_E2E_SECONDS", &seconds).env("TERCET_E2E_SEED", &seed);

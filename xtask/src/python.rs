@@ -12,7 +12,7 @@ pub(crate) fn check() -> anyhow::Result<()> {
     let mut imports = Command::new(interpreter());
     imports.args([
         "-c",
-        "import pytest, confluent_kafka, kafka, grpc, maturin, aiohttp, fastapi, uvicorn",
+        "import pytest, xdist, confluent_kafka, kafka, grpc, maturin, aiohttp, fastapi, uvicorn",
     ]);
     if output(imports).is_err() {
         return skipped::add(CHECK, "they need Python with the packages of .ci/requirements.txt");
@@ -21,7 +21,9 @@ pub(crate) fn check() -> anyhow::Result<()> {
         return Ok(());
     }
     let mut pytest = Command::new(interpreter());
-    step(CHECK, pytest.args(["-m", "pytest", "--quiet"]).env("TERCET", program()?))
+    // They mostly wait for elections and leases.
+    pytest.args(["-m", "pytest", "--quiet", "--numprocesses=4"]);
+    step(CHECK, pytest.env("TERCET", program()?))
 }
 
 /// Uses the package that is installed in a virtual environment, whose programs are not on the path.

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::{cargo, output, skipped, step, target};
+use crate::{TEST_PROGRAM, cargo, output, skipped, step, target};
 
 /// The last release, 0.4.0.
 pub(crate) const RELEASE: &str = "434eb9f9";
@@ -39,8 +39,9 @@ pub(crate) fn rolling() -> anyhow::Result<()> {
     if let Some(why) = obstacle() {
         return skipped::add("the rolling upgrade", &why);
     }
-    let mut test = cargo(&["test", "--release", "--locked", "--test=rolling", "--", "--nocapture"]);
-    test.arg("--test-threads=1").env("TERCET_RELEASE", program(RELEASE)?);
+    let mut test = cargo(&["test", "--locked", "--test=rolling", "--", "--nocapture"]);
+    test.arg("--test-threads=1");
+    test.env(TEST_PROGRAM, crate::program()?).env("TERCET_RELEASE", program(RELEASE)?);
     step("the rolling upgrade", &mut test)
 }
 
@@ -49,7 +50,7 @@ pub(crate) fn speed() -> anyhow::Result<()> {
     if let Some(why) = obstacle() {
         return skipped::add("the comparison with the last release", &why);
     }
-    step("build", &mut cargo(&["build", "--release", "--locked", "--quiet", "--bin=tercet"]))?;
+    let tercet = crate::program()?;
     let mut compare = cargo(&[
         "run",
         "--release",
@@ -58,6 +59,6 @@ pub(crate) fn speed() -> anyhow::Result<()> {
         "--manifest-path=bench/compare/Cargo.toml",
     ]);
     compare.args(["--", "--only=tercet,release", "--runs=5", "--seconds=2", "--rest=5"]);
-    compare.arg("--tercet").arg(target().join("release/tercet")).arg("--dir").arg(target());
+    compare.arg("--tercet").arg(tercet).arg("--dir").arg(target());
     step("the comparison with the last release", compare.arg("--release").arg(program(RELEASE)?))
 }

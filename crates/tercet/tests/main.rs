@@ -29,8 +29,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use anyhow::Context as _;
 use tercet_testkit::{Cluster, Options, Random, StartOptions, Violations};
 
-/// The program under test.
-const TERCET: &str = env!("CARGO_BIN_EXE_tercet");
+use crate::support::program::Program;
+
+const TERCET: Program = Program;
 
 /// How long the clients may wait for the cluster to serve again.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -148,7 +149,7 @@ fn on_cluster(
     if scale > 0.0 {
         options.repeat += &format!(" --scale {scale}");
     }
-    let mut cluster = Cluster::new_in(root, Path::new(TERCET), options)
+    let mut cluster = Cluster::new_in(root, TERCET.path(), options)
         .expect("the machine gives a cluster its place");
     let mut run = Run {
         seed,

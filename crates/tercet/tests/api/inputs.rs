@@ -23,7 +23,7 @@ fn serve(cluster: &Cluster, id: usize, change: impl FnOnce(&mut Vec<String>)) ->
     arguments.retain(|argument| argument != "--stop-with-stdin");
     change(&mut arguments);
     Command::new("timeout")
-        .args(["--signal=KILL", "20", TERCET])
+        .args(["--signal=KILL", "20", TERCET.as_str()])
         .args(&arguments)
         .env("NO_COLOR", "1")
         .output()

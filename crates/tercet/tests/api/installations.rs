@@ -38,7 +38,7 @@ fn a_service_user_runs_a_node() {
         let [file, data, program, ca] =
             ["demo.toml", "data", "tercet", "ca.pem"].map(|name| dir.path().join(name));
         fs::write(&ca, told("ca", &file, &[])?)?;
-        fs::copy(TERCET, &program)?;
+        fs::copy(TERCET.path(), &program)?;
         fs::create_dir(&data)?;
         chown(&data, Some(NOBODY), Some(NOBODY))?;
         chown(&file, None, Some(NOBODY))?;

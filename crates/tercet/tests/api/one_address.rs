@@ -172,7 +172,7 @@ fn page_shows(balancer: &Balancer, ids: &[usize]) -> anyhow::Result<()> {
 /// Returns another cluster with a topic, and the command that copies that.
 fn source_of_import(topic: &str) -> anyhow::Result<(Cluster, String)> {
     let options = Options { nodes: 1, ..Options::three("") };
-    let mut source = Cluster::new_in(&dirs::memory_root(), TERCET.as_ref(), options)?;
+    let mut source = Cluster::new_in(&dirs::memory_root(), TERCET.path(), options)?;
     let file = source.dir().join("kafka.properties");
     std::fs::write(&file, format!("bootstrap.servers={}\n", source.enable_kafka()?.join(",")))?;
     source.start_all()?;

@@ -1,6 +1,5 @@
 //! `tercet import` from another Tercet. The nightly has the same from Apache Kafka.
 
-use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, ensure};
@@ -26,7 +25,7 @@ struct Pair {
 impl Pair {
     fn start(target: &mut Cluster, nodes: usize) -> anyhow::Result<Self> {
         let options = Options { nodes, ..Options::three("") };
-        let mut source = Cluster::new_in(&dirs::memory_root(), Path::new(TERCET), options)?;
+        let mut source = Cluster::new_in(&dirs::memory_root(), TERCET.path(), options)?;
         let file = source.dir().join("kafka.properties");
         std::fs::write(&file, format!("bootstrap.servers={}\n", source.enable_kafka()?.join(",")))?;
         for cluster in [&mut source, target] {

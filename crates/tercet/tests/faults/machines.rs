@@ -70,7 +70,7 @@ impl Machines {
 
     /// Runs commands on a fourth machine, which is this one. Returns what they print.
     fn shell(&self, script: &str) -> anyhow::Result<String> {
-        let programs = Path::new(TERCET).parent().context("a program is in a directory")?;
+        let programs = TERCET.path().parent().context("a program is in a directory")?;
         let path = std::env::var("PATH")?;
         let output = Command::new("bash")
             .args(["-ec", script])
@@ -89,7 +89,7 @@ impl Machines {
             .open(self.dir.path().join(format!("n{id}.log")))?;
         let mut child = Command::new("ip")
             .current_dir(self.dir.path())
-            .args(["netns", "exec", &self.namespace(id), TERCET])
+            .args(["netns", "exec", &self.namespace(id), TERCET.as_str()])
             .args(command.split(' ').skip(1))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())

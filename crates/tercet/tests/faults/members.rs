@@ -1,7 +1,6 @@
 //! Members that change while clients submit: machines are added, removed and replaced, and some are
 //! killed on the way.
 
-use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -59,7 +58,7 @@ fn grow_shrink_and_replace() {
     let body = || -> anyhow::Result<()> {
         let repeat = "cargo xtask e2e grow_shrink_and_replace".to_owned();
         let options = Options { nodes: 5, spares: 2, arguments: Vec::new(), repeat };
-        let mut cluster = Cluster::new(Path::new(TERCET), options)?;
+        let mut cluster = Cluster::new(TERCET.path(), options)?;
         for id in 1..=3 {
             cluster.start(id)?;
         }

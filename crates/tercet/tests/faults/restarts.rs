@@ -127,7 +127,7 @@ fn a_node_that_is_stopped_leaves_its_values_whole() {
         let repeat = "cargo xtask e2e a_node_that_is_stopped_leaves_its_values_whole";
         let options =
             Options { nodes: 1, spares: 0, arguments: Vec::new(), repeat: repeat.to_owned() };
-        let mut cluster = Cluster::started(Path::new(TERCET), options)?;
+        let mut cluster = Cluster::started(TERCET.path(), options)?;
         let mut expected = String::new();
         for round in 1..=5 {
             for value in ["a", "b"] {

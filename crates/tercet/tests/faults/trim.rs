@@ -30,7 +30,7 @@ fn tercet(cluster: &Cluster, arguments: &[&str]) -> anyhow::Result<String> {
 fn trim_while_a_node_is_away() {
     let body = || -> anyhow::Result<()> {
         let repeat = "cargo xtask e2e trim_while_a_node_is_away";
-        let mut cluster = Cluster::started(Path::new(TERCET), Options::three(repeat))?;
+        let mut cluster = Cluster::started(TERCET.path(), Options::three(repeat))?;
         let (mut begins, mut last) = (1, 0);
         let submit = |cluster: &Cluster, last: &mut u64| -> anyhow::Result<()> {
             for _ in 0..20 {

@@ -43,7 +43,7 @@ impl Agent {
         arguments: &[&str],
     ) -> anyhow::Result<Self> {
         let mut words: Vec<&str> = prefix.to_vec();
-        words.extend([TERCET, "lab", "agent", "--listen", listen, "--dir"]);
+        words.extend([TERCET.as_str(), "lab", "agent", "--listen", listen, "--dir"]);
         let mut child = Command::new(words[0])
             .args(&words[1..])
             .arg(dir)

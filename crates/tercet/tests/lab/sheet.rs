@@ -89,7 +89,7 @@ impl Windows {
     /// Runs a command of the page in the fourth window. A node that ends meanwhile is started again
     /// in its window, as the page says.
     fn run(&mut self, command: &str) -> anyhow::Result<Output> {
-        let program = Path::new(TERCET).parent().context("it is in a directory")?;
+        let program = TERCET.path().parent().context("it is in a directory")?;
         let path = std::env::var("PATH").unwrap_or_default();
         let first = self.addresses.split(',').next().unwrap_or_default();
         let output = self.dir.join("window4");
@@ -386,7 +386,7 @@ fn an_ignored_hangup_ends_no_item() -> anyhow::Result<()> {
     let windows = Windows::open(dir.path(), "modern")?;
     windows.await_output(&["explain"], "healthy: ")?;
     let mut child = Command::new("sh")
-        .args(["-c", r#"trap '' HUP; exec "$0" do 6"#, TERCET])
+        .args(["-c", r#"trap '' HUP; exec "$0" do 6"#, TERCET.as_str()])
         .env("TERCET_NODES", &windows.addresses)
         .stdout(Stdio::piped())
         .spawn()?;

@@ -284,7 +284,7 @@ fn the_commands_of_the_documents_run() {
         let document = fs::read_to_string(&file).expect("a page is text");
         let name = file.file_name().expect("a file").to_string_lossy().into_owned();
         let dir = memory_dir().expect("a directory");
-        std::os::unix::fs::symlink(TERCET, dir.path().join("tercet")).expect("a link");
+        std::os::unix::fs::symlink(TERCET.path(), dir.path().join("tercet")).expect("a link");
         follow(&name, &document, dir.path()).unwrap_or_else(|error| panic!("{error:#}"));
     }
 }

@@ -55,7 +55,7 @@ fn python() -> String {
 /// Returns the variables with which Python finds the package of this checkout, as if it were installed.
 fn package() -> [(&'static str, OsString); 4] {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let programs = Path::new(TERCET).parent().map(Path::to_owned);
+    let programs = TERCET.path().parent().map(Path::to_owned);
     let path = std::env::join_paths(programs.into_iter().chain(std::env::split_paths(&path)));
     [
         ("PATH", path.expect("no directory has a colon")),

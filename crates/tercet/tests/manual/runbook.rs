@@ -45,7 +45,7 @@ impl Site {
         for machine in [OWN, 1, 2, 3, SPARE] {
             fs::create_dir(site.dir_of(machine))?;
         }
-        std::os::unix::fs::symlink(TERCET, site.dir.path().join("tercet"))?;
+        std::os::unix::fs::symlink(TERCET.path(), site.dir.path().join("tercet"))?;
         site.shell(OWN, "tercet init tercet 10.0.0.1 10.0.0.2 10.0.0.3")?;
         let file = site.dir_of(OWN).join("tercet.toml");
         let text = site.localize(&fs::read_to_string(&file)?);

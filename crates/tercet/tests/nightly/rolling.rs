@@ -2,6 +2,8 @@
 //! load. `cargo xtask rolling` builds that release, and names it in `TERCET_RELEASE`.
 #![allow(clippy::print_stdout, reason = "tests talk to people")]
 
+#[path = "../support/program.rs"]
+mod program;
 mod rolling_compaction;
 mod rolling_group;
 mod rolling_queues;
@@ -16,7 +18,9 @@ use anyhow::{Context as _, ensure};
 use tercet_replica::VERSION_MAX;
 use tercet_testkit::{Cluster, Load, LoadOptions, Options, Outcome, StartOptions};
 
-const TERCET: &str = env!("CARGO_BIN_EXE_tercet");
+use crate::program::Program;
+
+const TERCET: Program = Program;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns the options that start another program in the place of this one.
@@ -94,7 +98,7 @@ fn check_is_refused(cluster: &mut Cluster, load: &Load, old: &str) -> anyhow::Re
         links.next_back() == Some(true)
     })?;
     ensure!(cluster.status(3).is_some_and(|it| it.role == "forming" && it.last_index == 0));
-    replace(cluster, load, 3, TERCET)
+    replace(cluster, load, 3, TERCET.as_str())
 }
 
 fn roll(cluster: &mut Cluster, config: &Path, old: &str) -> anyhow::Result<()> {
@@ -110,7 +114,9 @@ fn roll(cluster: &mut Cluster, config: &Path, old: &str) -> anyhow::Result<()> {
     );
     replace(cluster, &load, 1, old)?;
     let mut appended = 0;
-    for (program, order) in [(TERCET, [1, 2, 3]), (old, [2, 1, 3]), (TERCET, [3, 2, 1])] {
+    for (program, order) in
+        [(TERCET.as_str(), [1, 2, 3]), (old, [2, 1, 3]), (TERCET.as_str(), [3, 2, 1])]
+    {
         for id in order {
             let is_mixed = cluster
                 .statuses()
@@ -132,7 +138,7 @@ fn roll(cluster: &mut Cluster, config: &Path, old: &str) -> anyhow::Result<()> {
             ensure!(cluster.run(stream.info())?.next_seq == appended + 1);
             // The old program must be able to read how this one creates a stream.
             cluster.run(cluster.client().stream(format!("new-{appended}")).append(["first"]))?;
-            if program == TERCET {
+            if program == TERCET.as_str() {
                 let (code, said) = operate(cluster, config, &["backup", "backup"])?;
                 ensure!(code == 0, "one new node is enough for a backup: {said}");
             }
@@ -175,7 +181,7 @@ fn a_cluster_is_upgraded_and_rolled_back_under_load() {
     let config = dir.path().join("demo.toml");
     let arguments = vec![format!("--config={}", config.display())];
     let options = Options { arguments, ..Options::three("cargo xtask rolling") };
-    let mut cluster = Cluster::new(Path::new(TERCET), options).expect("a cluster");
+    let mut cluster = Cluster::new(TERCET.path(), options).expect("a cluster");
     if let Err(error) = roll(&mut cluster, &config, &old) {
         panic!("{error:#}");
     }

@@ -2,7 +2,6 @@
 //! committed in transactions and compacted, with every codec.
 
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
@@ -17,7 +16,7 @@ fn alternate(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> {
     (2..=3).try_for_each(|id| cluster.start_with(id, &with(old)))?;
     cluster.await_healed()?;
     let tercet = |words: &str| {
-        let (is_ok, printed, errors) = run(TERCET, cluster, words)?;
+        let (is_ok, printed, errors) = run(TERCET.as_str(), cluster, words)?;
         ensure!(is_ok, "{words}: {errors}");
         Ok(printed)
     };
@@ -61,7 +60,7 @@ fn alternate(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> {
 fn both_programs_read_what_the_other_has_compacted() {
     let old = std::env::var("TERCET_RELEASE").expect("run by `cargo xtask rolling`");
     let options = Options::three("cargo xtask rolling");
-    let mut cluster = Cluster::new(Path::new(TERCET), options).expect("a cluster");
+    let mut cluster = Cluster::new(TERCET.path(), options).expect("a cluster");
     if let Err(error) = alternate(&mut cluster, &old) {
         panic!("{error:#}");
     }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::path::Path;
 use std::process::{Child, Command};
 
 use anyhow::{Context as _, ensure};
@@ -84,13 +83,13 @@ fn upgrade(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> {
     pass_records(cluster, count)?;
     let (assigned, read, passed) =
         (assignments(cluster), lines(cluster, "read").concat().len(), *count);
-    for program in [TERCET, old, TERCET] {
+    for program in [TERCET.as_str(), old, TERCET.as_str()] {
         roll(cluster, program, count)?;
     }
     let mut raise = Command::new(TERCET);
     ensure!(raise.args(["upgrade", "--node", &cluster.addresses().join(",")]).status()?.success());
     pass_records(cluster, count)?;
-    roll(cluster, TERCET, count)?;
+    roll(cluster, TERCET.as_str(), count)?;
     ensure!(assignments(cluster) == assigned, "a rebalance: {:#?}", lines(cluster, "said"));
     let all = lines(cluster, "read").concat();
     ensure!((all.len() - read) as u64 == 2 * (*count - passed), "a record came twice: {all:?}");
@@ -102,7 +101,7 @@ fn upgrade(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> {
 fn a_cluster_is_upgraded_under_a_running_group() {
     let old = std::env::var("TERCET_RELEASE").expect("run by `cargo xtask rolling`");
     let options = Options::three("cargo xtask rolling");
-    let mut cluster = Cluster::new(Path::new(TERCET), options).expect("a cluster");
+    let mut cluster = Cluster::new(TERCET.path(), options).expect("a cluster");
     if let Err(error) = upgrade(&mut cluster, &old) {
         panic!("{error:#}");
     }

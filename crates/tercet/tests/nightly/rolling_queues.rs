@@ -1,6 +1,5 @@
 //! A queue goes from 0.4.0 to this program. Both lead it in turn, and each dead letter of either is retried once.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
@@ -40,7 +39,7 @@ fn await_counts(cluster: &Cluster, queue: &str, counts: &Value) -> anyhow::Resul
     let deadline = Instant::now() + TIMEOUT;
     let counts = counts.as_object().expect("an object");
     for node in 1..=3 {
-        let user = User { program: TERCET, cluster, node };
+        let user = User { program: TERCET.as_str(), cluster, node };
         loop {
             let shown: Value =
                 serde_json::from_str(&user.says(&format!("queue show {queue} --json"))?)?;
@@ -70,7 +69,7 @@ fn upgrade(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> {
     // The requests pass a follower with the other program than the leader's.
     let mut dead = 2;
     for (leader, follower) in [(1, 2), (2, 1)] {
-        for program in [old, TERCET] {
+        for program in [old, TERCET.as_str()] {
             let user = User { program, cluster, node: follower };
             user.says(&format!("transfer {leader}"))?;
             user.says("submit --stream jobs good")?;
@@ -84,7 +83,7 @@ fn upgrade(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> {
 
     // Each program retries the letters of both, and the jobs die again.
     for (leader, node) in [(2, 1), (1, 2)] {
-        let user = User { program: TERCET, cluster, node };
+        let user = User { program: TERCET.as_str(), cluster, node };
         user.says(&format!("transfer {leader}"))?;
         ensure!(user.says("queue retry q")? == "retried 6 dead letters\n");
         await_counts(cluster, "q", &json!({ "dead": 0, "waiting": 6 }))?;
@@ -92,7 +91,7 @@ fn upgrade(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> {
         await_counts(cluster, "q", &json!({ "dead": 6, "waiting": 0 }))?;
     }
 
-    let user = User { program: TERCET, cluster, node: 1 };
+    let user = User { program: TERCET.as_str(), cluster, node: 1 };
     user.says("submit --stream unread x y z")?;
     user.says("trim --stream unread --keep 0 --accept-loss")?;
     await_counts(cluster, "idle", &json!({ "lost": 3, "waiting": 0 }))?;
@@ -107,7 +106,7 @@ fn upgrade(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> {
         cluster.start(id)?;
         cluster.await_healed()?;
     }
-    let user = User { program: TERCET, cluster, node: 3 };
+    let user = User { program: TERCET.as_str(), cluster, node: 3 };
     user.says("upgrade")?;
     user.says("trim --stream jobs --keep 0")?;
     ensure!(user.says("queue retry q")? == "retried 7 dead letters\n");
@@ -123,7 +122,7 @@ fn upgrade(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> {
 fn a_queue_keeps_its_dead_letters_and_counts_through_an_upgrade() {
     let old = std::env::var("TERCET_RELEASE").expect("run by `cargo xtask rolling`");
     let options = Options::three("cargo xtask rolling");
-    let mut cluster = Cluster::new(Path::new(TERCET), options).expect("a cluster");
+    let mut cluster = Cluster::new(TERCET.path(), options).expect("a cluster");
     if let Err(error) = upgrade(&mut cluster, &old) {
         panic!("{error:#}");
     }

@@ -1,7 +1,5 @@
 //! A leader of 0.4.0 takes a topic's name for its first partition. A node with this program sends it no such request.
 
-use std::path::Path;
-
 use anyhow::ensure;
 use tercet_testkit::{Cluster, Options};
 
@@ -12,8 +10,9 @@ fn follow_an_old_leader(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> 
     cluster.start(1)?;
     (2..=3).try_for_each(|id| cluster.start_with(id, &with(old)))?;
     cluster.await_healed()?;
-    let at_new_node =
-        |words: &str| run(TERCET, cluster, &format!("{words} --node {}", cluster.address(1)));
+    let at_new_node = |words: &str| {
+        run(TERCET.as_str(), cluster, &format!("{words} --node {}", cluster.address(1)))
+    };
     let succeeds = |words: &str| {
         let (is_ok, printed, errors) = at_new_node(words)?;
         ensure!(is_ok, "{words}: {errors}");
@@ -35,7 +34,7 @@ fn follow_an_old_leader(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> 
     succeeds("transfer 1")?;
     let tombstone = "submit --stream t --record-key milk --tombstone";
     for words in [keyed, tombstone, "trim --stream t --keep 0"] {
-        let (is_ok, _, errors) = run(TERCET, cluster, words)?;
+        let (is_ok, _, errors) = run(TERCET.as_str(), cluster, words)?;
         ensure!(!is_ok && errors.contains("name only new nodes"), "{words}: {errors}");
     }
     ensure!(succeeds("read --stream t")? == "first\n");
@@ -48,7 +47,7 @@ fn follow_an_old_leader(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> 
 fn an_old_leader_gets_no_request_for_a_whole_topic() {
     let old = std::env::var("TERCET_RELEASE").expect("run by `cargo xtask rolling`");
     let options = Options::three("cargo xtask rolling");
-    let mut cluster = Cluster::new(Path::new(TERCET), options).expect("a cluster");
+    let mut cluster = Cluster::new(TERCET.path(), options).expect("a cluster");
     if let Err(error) = follow_an_old_leader(&mut cluster, &old) {
         panic!("{error:#}");
     }

@@ -104,7 +104,7 @@ fn secrets_change_while_the_cluster_runs() {
 
         change(cluster, &[&old], true, None)?;
         await_plain_links(cluster, 0)?;
-        let (_, said) = said_by(TERCET, &["status", "--node", &cluster.address(1)])?;
+        let (_, said) = said_by(TERCET.as_str(), &["status", "--node", &cluster.address(1)])?;
         ensure!(said.contains("n1: insecure"), "{said}");
         change(cluster, &[&new, &old], false, access(&old))?;
         is_refused(cluster, None)?;

@@ -153,7 +153,7 @@ pub(crate) fn said_by(program: &str, arguments: &[&str]) -> anyhow::Result<(Opti
 /// Returns what a command of the program prints about the cluster of a file.
 pub(crate) fn told(command: &str, file: &Path, arguments: &[&str]) -> anyhow::Result<String> {
     let config = format!("--config={}", file.display());
-    let (code, said) = said_by(TERCET, &[&[command, &config], arguments].concat())?;
+    let (code, said) = said_by(TERCET.as_str(), &[&[command, &config], arguments].concat())?;
     ensure!(code == Some(0), "{said}");
     Ok(said.trim().to_owned())
 }
@@ -347,7 +347,7 @@ fn a_name_has_its_own_keys_until_it_is_revoked() {
         };
         let mut following = Box::pin(cluster.run(billing.follow(3))?);
         let (code, said) =
-            said_by(TERCET, &["token", "revoke", "billing", &config, "--node", &address])?;
+            said_by(TERCET.as_str(), &["token", "revoke", "billing", &config, "--node", &address])?;
         ensure!(code == Some(0), "{said}");
         cluster.run(shop.submit(["not for billing"]))?;
         let ended = next(&mut following)?;
@@ -364,7 +364,7 @@ fn a_name_has_its_own_keys_until_it_is_revoked() {
         cluster.await_healed()?;
         cluster.stop_all()?;
         let data = cluster.data(follower).display().to_string();
-        let (_, entries) = said_by(TERCET, &["inspect", "--entries", &data])?;
+        let (_, entries) = said_by(TERCET.as_str(), &["inspect", "--entries", &data])?;
         ensure!(entries.contains("by billing") && entries.contains("by shop"), "{entries}");
         cluster.start_all()?;
         cluster.await_healed()?;

@@ -3,3 +3,4 @@
 pub(crate) mod dirs;
 pub(crate) mod mock_kafka;
 pub(crate) mod operator;
+pub(crate) mod program;

@@ -32,7 +32,7 @@ pub(crate) fn at(cluster: &Cluster, ids: &[usize]) -> String {
 
 /// Runs a command of the program, checks its exit code and a text in its output, and returns that.
 pub(crate) fn says(line: &str, code: i32, text: &str) -> anyhow::Result<String> {
-    let (found, said) = said_by(TERCET, &Vec::from_iter(line.split(' ')))?;
+    let (found, said) = said_by(TERCET.as_str(), &Vec::from_iter(line.split(' ')))?;
     ensure!(found == Some(code) && said.contains(text), "{line}: {found:?}, no {text:?} in {said}");
     Ok(said)
 }
