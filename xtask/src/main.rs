@@ -262,7 +262,7 @@ const TEST_PROGRAM: &str = "TERCET_TEST_PROGRAM";
 
 /// Builds the program as users do, and returns its path.
 ///
-/// All checks with real processes run this one. Its nodes need so much less processor time than
+/// The full check starts its nodes with this one. They need so much less processor time than
 /// those of `cargo test` that the second build pays.
 fn program() -> anyhow::Result<PathBuf> {
     let build = ["build", "--release", "--locked", "--quiet", "--bin=tercet"];
