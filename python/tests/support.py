@@ -18,6 +18,8 @@ import tercet
 
 # In seconds. Only a test that fails waits so long.
 TIMEOUT = 60
+# For a whole test, which can send thousands of requests on a busy machine. It only ends a hang.
+TEST_TIMEOUT = 10 * TIMEOUT
 
 on_both_networks = pytest.mark.parametrize("network", ["sockets", "aiohttp"], indirect=True)
 
@@ -50,7 +52,7 @@ def in_loop(test):
 
     @functools.wraps(test)
     def run(*arguments, **fixtures):
-        asyncio.run(asyncio.wait_for(test(*arguments, **fixtures), TIMEOUT))
+        asyncio.run(asyncio.wait_for(test(*arguments, **fixtures), TEST_TIMEOUT))
 
     return run
 
@@ -71,7 +73,7 @@ def run(*command, url=None, cwd=None):
     """Returns the output of a command."""
     env = {**os.environ, **({"TERCET_URL": url} if url else {})}
     done = subprocess.run(
-        command, env=env, cwd=cwd, capture_output=True, text=True, timeout=TIMEOUT, check=False
+        command, env=env, cwd=cwd, capture_output=True, text=True, timeout=TEST_TIMEOUT, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout.strip()
