@@ -218,7 +218,7 @@ impl<D: Disk> Restoring<D> {
         }
         disk.sync_dir("")?;
         // Released programs do not know the mark, and would set a log without an identity aside.
-        // They refuse this one, which the first start replaces.
+        // So store a dummy identity, whose version they refuse. The first start replaces it.
         let nobody = Identity::new(NodeId::new(1).expect("a slot"), Incarnation(0), String::new());
         Identity { version: VERSION_MAX, ..nobody }
             .store(&mut disk, 0)
@@ -288,8 +288,8 @@ impl<D: Disk> Restoring<D> {
         Ok(())
     }
 
-    /// Appends an entry, but leaves out what it trims or compacts, and the copies that would
-    /// prepare a trim.
+    /// Appends an entry for a restore that brings trimmed records back. It leaves out what the
+    /// entry trims or compacts, and the copies that would prepare a trim.
     ///
     /// # Errors
     /// As [`Self::append`].
@@ -320,7 +320,8 @@ impl<D: Disk> Restoring<D> {
         Ok(count)
     }
 
-    /// Replaces the log by the head in an entry that trims more than the log has.
+    /// Drops the whole log, because the entry `head` trims beyond its end. The log continues after
+    /// the last trimmed entry.
     ///
     /// # Errors
     /// As [`Self::append`].

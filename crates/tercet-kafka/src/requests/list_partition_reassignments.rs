@@ -1,5 +1,5 @@
-//! Asks for the partitions that are being moved to other nodes. The response says whether the
-//! client may know that no partition is being moved.
+//! Asks for the partitions that are being moved to other nodes. Tercet moves none, so the
+//! response is an empty list, or a refusal if the client lacks the right.
 //!
 //! The number in `throttle` is the first version of the message that has the field.
 

@@ -158,6 +158,7 @@ impl Client {
             Request::ListConfigResources(kinds) => {
                 Response::ListConfigResources(self.list_resources(&kinds).await)
             }
+            // Tercet has none of these, so their answers are fixed.
             Request::DescribeAcls => Response::DescribeAcls,
             Request::CreateAcls(count) => Response::CreateAcls(count),
             Request::DeleteAcls(count) => Response::DeleteAcls(count),

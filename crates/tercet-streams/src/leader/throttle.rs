@@ -212,7 +212,8 @@ impl<F: DiskFile> Streams<F> {
         let is_excessive = |debt: &Debt| {
             debt.left > debt_max && (debt.awaits_pass || arrears.cleaning && sizes.is_nearly_full())
         };
-        // A transaction or a lag keeps passes from the stream, while it takes the space for them.
+        // An open transaction or a compaction lag can block a stream's passes. The stream must not
+        // meanwhile fill the space that its next pass needs.
         let is_overgrown = |name: &Name| {
             if !compactor::is_held_back(catalog, name) {
                 return false;

@@ -120,7 +120,7 @@ impl<W> LiveGroup<W> {
     }
 
     /// Checks that a client may take the place of the member that has its instance. A classic one
-    /// cannot say that it has left.
+    /// cannot say that it has left, so it may always be replaced.
     fn check_successor(&self, named: &MemberId, old_id: &str) -> Result<(), GroupAnswer> {
         if named.id == old_id {
             Ok(())

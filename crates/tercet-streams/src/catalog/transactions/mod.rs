@@ -18,12 +18,13 @@ pub(super) mod decisions;
 mod encoding;
 mod expiry;
 mod pending;
+mod pending_index;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::pending::PendingIndex;
+use self::pending_index::PendingIndex;
 use super::{
     Catalog, CatalogTable, Checked, Edit, Offset, SharedMap, SharedSet, Stream, TableKind, Usage,
     Version, require, shared,

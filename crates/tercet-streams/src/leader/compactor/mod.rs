@@ -87,7 +87,8 @@ fn entry_bytes(view: &LeaderView<'_>) -> u64 {
 /// merged batch, because a trim of that would also delete records that fit.
 pub(super) fn allowance(view: &LeaderView<'_>, base: u64) -> u64 {
     let first_seq = view.catalog.extent(base).cut.first_seq;
-    Growth::of(view.catalog, base).bytes_from(first_seq) + entry_bytes(view) / writer::ENTRY_BATCHES
+    let merged_batch_bytes = entry_bytes(view) / writer::BATCHES_PER_ENTRY;
+    Growth::of(view.catalog, base).bytes_from(first_seq) + merged_batch_bytes
 }
 
 /// The reason why a stream that is due is not compacted.

@@ -1,12 +1,19 @@
 //! Packs the survivors of a pass into batches that cover all numbers of the base, without a gap.
 //!
 //! A *pass* of compaction keeps some records, the *survivors*, and writes them to an internal
-//! stream, the *base*. They keep their numbers, so a batch also *covers* the holes next to its
-//! records: with the survivors 3, 4 and 9, the batches may cover 1..5 and 5..10. A *source* is a
-//! batch that the pass has read, and the *horizon* is the number at which the base ends.
+//! stream, the *base*. A *source* is a batch that the pass has read, and the *horizon* is the
+//! number at which the base ends.
 //!
-//! A batch that loses no record is copied. The others are encoded again with their own codec, and
+//! A source that loses no record is copied. The others are encoded again with their own codec, and
 //! in one piece, because similar records compress well only together.
+//!
+//! Survivors keep their numbers, so a batch also *covers* holes. A hole belongs to the batch after
+//! it, unless that is a copy, which must begin at its own first number:
+//!
+//! ```text
+//!  survivors    .  .  3  4  .  .  7  .  .  10 11 12 .  .    the horizon is 15
+//!  batches     [encoded   ][encoded      ][copied       ]
+//! ```
 //!
 //! Small neighbours with the same codec are merged. A trim by age or size removes whole batches, so
 //! a merged one holds only records of about the same age, and a small part of what its stream may
@@ -19,19 +26,18 @@ use crate::Retention;
 use crate::format::kafka::{APPEND_TIME, BatchHead, BatchWriter, CODEC};
 use crate::format::{EncodedBatch, RecordRef, Survivors, millis};
 
-/// A merged batch has at most this part of an entry. A read that begins among holes decodes one.
-pub(super) const ENTRY_BATCHES: u64 = 4;
-/// An unchanged batch is *small*, and is merged, if it has at most this part of a merged one:
-/// usually 1 KiB. Its framing is then a large part of its size.
-const SMALL_PART: usize = 64;
-/// Without compression, a small batch has at most this part: usually 16 KiB.
-const SMALL_PLAIN_PART: usize = 4;
+/// So many merged batches fit into an entry. A read that begins among holes decodes a whole one.
+pub(super) const BATCHES_PER_ENTRY: u64 = 4;
+/// A source is *small* if so many of it fit into a merged batch: usually at 1 KiB. It is merged
+/// even if it loses no record, because its framing is a large part of its size.
+const SMALL_PER_MERGED: usize = 64;
+/// So many must also fit without compression: usually at 16 KiB.
+const SMALL_PLAIN_PER_MERGED: usize = 4;
 /// A larger batch is split, so that it fits into an entry however badly it compresses.
 const SPLIT_BYTES: usize = 15 << 20;
-/// A merged batch has at most this part of a limit of size, and spans at most this part of a limit
-/// of age.
-const PART: u64 = 8;
-/// Without a limit of age, it spans that part of its own age, or of this time in milliseconds.
+/// It takes at least so many merged batches to reach a stream's limit of size or of age.
+const BATCHES_PER_LIMIT: u64 = 8;
+/// Without a limit of age, a source's own age stands for it, or this many milliseconds if more.
 const AGE_MIN_MS: u64 = 60_000;
 
 #[derive(Debug)]
@@ -39,8 +45,9 @@ pub(super) struct BaseWriter {
     /// The batches that are complete, and in no entry yet.
     pub(super) outbox: VecDeque<Survivors>,
     open: Option<Open>,
-    /// The number after those that the complete batches cover, and the records in these.
-    next_seq: u64,
+    /// The complete batches cover all numbers before this one, and the open batch begins at it.
+    covered_end: u64,
+    /// The count of records in the complete batches.
     pub(super) records: u64,
     /// The log time of the latest source, which that of no batch falls below.
     log_ms: u64,
@@ -52,7 +59,7 @@ pub(super) struct BaseWriter {
     now_ms: u64,
     /// Finds by how much the base is larger than its sources.
     pub(super) meter: GrowthMeter,
-    /// The size from the latest source up to the horizon, without the growth of earlier passes.
+    /// For the meter: the original size of the latest source and of all after it.
     source_bytes: u64,
 }
 
@@ -62,7 +69,7 @@ struct Open {
     kind: SurvivorsKind,
     bytes: Vec<u8>,
     /// The number after its last record.
-    next_seq: u64,
+    records_end: u64,
     /// [`BaseWriter::source_bytes`] as of its first source.
     source_bytes: u64,
 }
@@ -76,12 +83,13 @@ enum SurvivorsKind {
 impl BaseWriter {
     /// Returns a writer for a stream with these limits, at the log time `now_ms`.
     pub(super) fn new(limits: &Retention, now_ms: u64, entry_bytes: usize) -> Self {
-        let bytes_max = entry_bytes as u64 / ENTRY_BATCHES;
-        let bytes_max = limits.bytes.map_or(bytes_max, |limit| bytes_max.min(limit / PART));
+        let bytes_max = entry_bytes as u64 / BATCHES_PER_ENTRY;
+        let bytes_max =
+            limits.bytes.map_or(bytes_max, |limit| bytes_max.min(limit / BATCHES_PER_LIMIT));
         Self {
             outbox: VecDeque::new(),
             open: None,
-            next_seq: 0,
+            covered_end: 0,
             records: 0,
             log_ms: 0,
             bytes_max: usize::try_from(bytes_max).expect("it is small"),
@@ -95,7 +103,7 @@ impl BaseWriter {
     /// Begins an empty base at this number.
     pub(super) fn begin_at(&mut self, first_seq: u64) {
         assert!(self.open.is_none() && self.outbox.is_empty(), "no batch is left");
-        self.next_seq = first_seq;
+        self.covered_end = first_seq;
         self.records = 0;
         self.log_ms = 0;
         self.meter = GrowthMeter::default();
@@ -110,11 +118,11 @@ impl BaseWriter {
     ) {
         let mut count = 0;
         let mut bytes = 0;
-        let mut next_seq = 0;
+        let mut records_end = 0;
         for record in kept.clone() {
             count += 1;
             bytes += content_bytes(&record);
-            next_seq = record.seq + 1;
+            records_end = record.seq + 1;
         }
         self.source_bytes = source_bytes;
         if count == 0 {
@@ -124,19 +132,19 @@ impl BaseWriter {
         let span = source.span;
         let first_seq = embedded.map_or(span.first_seq, |batch| batch.head.first_seq());
         let unchanged = embedded.filter(|batch| {
-            let is_small = batch.bytes.len() <= self.bytes_max / SMALL_PART
-                && batch.plain_bytes <= self.bytes_max / SMALL_PLAIN_PART;
-            let is_whole = batch.head.count == count && first_seq >= self.next_seq;
+            let is_small = batch.bytes.len() <= self.bytes_max / SMALL_PER_MERGED
+                && batch.plain_bytes <= self.bytes_max / SMALL_PLAIN_PER_MERGED;
+            let is_whole = batch.head.count == count && first_seq >= self.covered_end;
             is_whole && !is_small && batch.bytes.len() <= SPLIT_BYTES
         });
         if let Some(copy) = unchanged {
             // The offsets of its records count from its first number, so another batch covers the
             // hole before it.
-            self.close(Some(first_seq));
+            self.close_at(first_seq);
             self.log_ms = self.log_ms.max(span.log_ms);
-            self.cover_up_to(first_seq, 0);
+            self.cover_up_to(first_seq);
             let kind = SurvivorsKind::Copied { head: copy.head, plain_bytes: copy.plain_bytes };
-            self.open = Some(Open { kind, bytes: copy.bytes.to_vec(), next_seq, source_bytes });
+            self.open = Some(Open { kind, bytes: copy.bytes.to_vec(), records_end, source_bytes });
             return;
         }
         let codec = embedded.map_or(0, |batch| batch.head.attributes & CODEC);
@@ -145,7 +153,7 @@ impl BaseWriter {
                 && open.bytes.len() + bytes <= self.bytes_max
         });
         if !merges || self.is_much_later(span.log_ms) {
-            self.close(None);
+            self.close_after_records();
         }
         self.log_ms = self.log_ms.max(span.log_ms);
         for record in kept {
@@ -156,21 +164,23 @@ impl BaseWriter {
     fn push(&mut self, record: RecordRef<'_>, codec: i16) {
         let is_full = |open: &Open| {
             open.bytes.len() + content_bytes(&record) > SPLIT_BYTES
-                || record.seq - self.next_seq >= BatchWriter::SEQS_MAX
+                || record.seq - self.covered_end >= BatchWriter::SEQS_MAX
         };
         if self.open.as_ref().is_some_and(is_full) {
-            self.close(None);
+            self.close_after_records();
         }
         let RecordRef { seq, time_ms, value, key, headers } = record;
         // One batch covers at most `SEQS_MAX` numbers, so empty ones cover the rest of a wide hole.
-        self.cover_up_to(seq + 1, BatchWriter::SEQS_MAX);
+        while seq - self.covered_end >= BatchWriter::SEQS_MAX {
+            self.add_empty_up_to(seq);
+        }
         let open =
-            self.open.get_or_insert_with(|| Open::new(self.next_seq, codec, self.source_bytes));
+            self.open.get_or_insert_with(|| Open::new(self.covered_end, codec, self.source_bytes));
         let SurvivorsKind::Encoded { writer, .. } = &mut open.kind else {
             unreachable!("a copy is not merged")
         };
         writer.push(&mut open.bytes, (seq, time_ms.cast_signed()), [key, value], headers);
-        open.next_seq = seq + 1;
+        open.records_end = seq + 1;
     }
 
     /// Returns whether a source with this log time is too young to be merged with the last one.
@@ -180,31 +190,45 @@ impl BaseWriter {
     /// record out of its own.
     fn is_much_later(&self, log_ms: u64) -> bool {
         let own_age_ms = || self.now_ms.saturating_sub(log_ms).max(AGE_MIN_MS);
-        let bits = (self.age_limit_ms.unwrap_or_else(own_age_ms) / PART).max(1).ilog2();
+        let window_ms = self.age_limit_ms.unwrap_or_else(own_age_ms) / BATCHES_PER_LIMIT;
+        let bits = window_ms.max(1).ilog2();
         log_ms >> bits > self.log_ms >> bits
     }
 
     /// Ends the base before this number.
     pub(super) fn finish(&mut self, horizon: u64) {
-        self.close(Some(horizon));
-        self.cover_up_to(horizon, 0);
+        self.close_at(horizon);
+        self.cover_up_to(horizon);
     }
 
-    /// Adds empty batches until at most `left` numbers before `next_seq` are not covered.
-    fn cover_up_to(&mut self, next_seq: u64, left: u64) {
-        while next_seq - self.next_seq > left {
-            self.open = Some(Open::new(self.next_seq, 0, self.source_bytes));
-            self.close(Some(next_seq));
+    /// Covers what is left before `end` with empty batches.
+    fn cover_up_to(&mut self, end: u64) {
+        assert!(self.covered_end <= end, "the batches cover no number twice");
+        while self.covered_end < end {
+            self.add_empty_up_to(end);
         }
     }
 
-    /// Ends the open batch as near to `next_seq` as it reaches, or else after its last record.
-    fn close(&mut self, next_seq: Option<u64>) {
-        let Some(Open { kind, mut bytes, next_seq: own, source_bytes }) = self.open.take() else {
+    /// Adds one empty batch, which ends at `end` or as near to it as a batch reaches.
+    fn add_empty_up_to(&mut self, end: u64) {
+        self.open = Some(Open::new(self.covered_end, 0, self.source_bytes));
+        self.close_at(end);
+    }
+
+    /// Ends the open batch with its last record, and leaves the hole after it to the next batch.
+    fn close_after_records(&mut self) {
+        if let Some(open) = &self.open {
+            self.close_at(open.records_end);
+        }
+    }
+
+    /// Ends the open batch, if there is one, at `end` or as near to it as a batch reaches.
+    fn close_at(&mut self, end: u64) {
+        let Some(Open { kind, mut bytes, source_bytes, .. }) = self.open.take() else {
             return;
         };
-        let seqs =
-            self.next_seq..next_seq.unwrap_or(own).min(self.next_seq + BatchWriter::SEQS_MAX);
+        let reach = self.covered_end + BatchWriter::SEQS_MAX;
+        let seqs = self.covered_end..end.min(reach);
         let plain_bytes = match kind {
             SurvivorsKind::Encoded { writer, codec } => writer.end(&mut bytes, seqs.end, codec),
             SurvivorsKind::Copied { head, plain_bytes } => {
@@ -220,7 +244,7 @@ impl BaseWriter {
         bytes.shrink_to_fit();
         let head = BatchHead::of(&bytes).expect("it was just sealed");
         let records_before = self.records;
-        self.next_seq = seqs.end;
+        self.covered_end = seqs.end;
         self.records += u64::from(head.count.cast_unsigned());
         let batch = Survivors {
             seqs,
@@ -242,7 +266,7 @@ impl Open {
         Self {
             kind: SurvivorsKind::Encoded { writer, codec },
             bytes,
-            next_seq: first_seq,
+            records_end: first_seq,
             source_bytes,
         }
     }

@@ -1,6 +1,6 @@
 //! Lets a cursor follow its stream: it waits at the end, and reads when a record has come.
 //!
-//! A wait also ends when the follower must stop. The follower of a whole topic must when the topic
+//! A wait also ends when the reader must stop. The reader of a whole topic must stop when the topic
 //! gets more partitions, whose records it would miss.
 
 use std::time::Duration;
