@@ -275,9 +275,18 @@ impl Forming {
         let held = || self.fresh().filter_map(|(_, _, genesis)| genesis);
         let is_undecided = |genesis: &UnconfirmedGenesis| {
             let holders = held().chain(self.unstarted()).filter(|other| other == genesis).count();
-            genesis.maker != me && holders < majority
+            genesis.maker != me && holders < majority && !self.leaves_to_maker(genesis)
         };
         held().find(is_undecided)
+    }
+
+    /// Returns whether the maker of a genesis still has its disk, and is the one to go on with it.
+    /// This node must not wait for that genesis to spread, because it may have to pass on the order.
+    fn leaves_to_maker(&self, genesis: &UnconfirmedGenesis) -> bool {
+        let is_fresh =
+            self.fresh().any(|(peer, incarnation, _)| (peer, incarnation) == genesis.maker);
+        let (maker, _) = genesis.maker;
+        is_fresh && maker < self.identity.node && !self.is_survivor()
     }
 
     fn is_survivor(&self) -> bool {

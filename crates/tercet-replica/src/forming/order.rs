@@ -143,3 +143,40 @@ impl Forming {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tercet_raft::{Incarnation, Time};
+
+    use super::*;
+    use crate::forming::{FormMessage, UnconfirmedGenesis};
+    use crate::identity::Identity;
+
+    fn node(slot: u8) -> NodeId {
+        NodeId::new(slot).unwrap()
+    }
+
+    /// Gives the order to n2, while only `holder` has a genesis that n1 made with the disk 1.
+    fn order_at_n2(holder: u8, disk_of_n1: u128) -> Formation {
+        let identity = Identity::new(node(2), Incarnation(2), "demo".to_owned());
+        let mut forming = Forming::new(identity, vec![node(1), node(3)], 5, Time(0));
+        forming.forms_unasked = false;
+        let genesis = UnconfirmedGenesis { cluster_id: 9, maker: (node(1), Incarnation(1)) };
+        for (slot, disk) in [(1, disk_of_n1), (3, 3)] {
+            let standing = Standing::Fresh { genesis: (slot == holder).then_some(genesis) };
+            let answer = FormMessage::Answer { round: forming.round, standing };
+            forming.on_message(node(slot), Incarnation(disk), answer);
+        }
+        forming.order(NodeSet::EMPTY).0
+    }
+
+    #[test]
+    fn any_node_takes_the_order_while_the_maker_holds_its_genesis_alone() {
+        assert_eq!(order_at_n2(1, 1), Formation::Begun);
+    }
+
+    #[test]
+    fn an_order_waits_if_a_lost_maker_may_have_started_its_genesis() {
+        assert!(matches!(order_at_n2(3, 11), Formation::Waits(_)));
+    }
+}
