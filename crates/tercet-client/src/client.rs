@@ -2,7 +2,7 @@
 //! an answer is lost, it never reports that the records were not appended.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -103,6 +103,8 @@ pub struct Client {
     pub(crate) pin: Arc<Pin>,
     /// Set when the addresses are known to belong to one cluster.
     pub(crate) surveyed: Arc<OnceCell<()>>,
+    /// Set when the cluster is known to have no nodes of the last release.
+    pub(crate) is_upgraded: Arc<AtomicBool>,
     /// One session for requests that wait for a majority, and one for those that wait for every
     /// member. The latter may wait long. In a shared session they would keep the log from
     /// forgetting the answered requests.
@@ -185,6 +187,7 @@ impl Client {
             dialer,
             preferred: Arc::default(),
             surveyed: Arc::default(),
+            is_upgraded: Arc::default(),
             sessions: Arc::default(),
             renewals: Arc::default(),
         }

@@ -265,10 +265,11 @@ impl Write for v1::AppendRequest {
 
     async fn send(
         self,
-        _: &Client,
+        client: &Client,
         node: Node,
         timeout: Duration,
     ) -> Result<Response<v1::AppendResponse>, Status> {
+        client.refuse_older_node(&node, &self, timeout).await?;
         let stream =
             if self.acks.is_empty() { &node.pipelines.appends } else { &node.pipelines.acks };
         stream.submit(self, timeout).await

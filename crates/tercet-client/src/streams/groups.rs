@@ -2,9 +2,6 @@
 
 use std::time::Duration;
 
-use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use tokio::time::timeout;
-
 use super::StreamHandle;
 use crate::client::{Client, Node};
 use crate::error::{ApiError, Outcome, Reason};
@@ -78,11 +75,6 @@ impl Client {
     }
 }
 
-/// From this version on, a cluster refuses nodes of release 0.4.0.
-const VERSION_WITHOUT_OLDER_NODES: u32 = 6;
-/// A node that hangs must not hold up the request that follows the check.
-const OLDER_NODE_PATIENCE: Duration = Duration::from_secs(1);
-
 impl StreamHandle {
     /// Returns the number of partitions that one node knows of, or 0 if it knows no such stream. Unlike
     /// [`Self::partitions`], it needs no leader, and the right to append is enough.
@@ -96,32 +88,9 @@ impl StreamHandle {
             .call(request, |node, call| async move { client(&node).count_partitions(call).await });
         Ok(counted.await?.partitions)
     }
-
-    /// Returns the address of a node of release 0.4.0, if the client has one and the topic has
-    /// several partitions. Such a node takes the topic's name for its first partition.
-    pub async fn older_node(&self) -> Option<String> {
-        let ask = async |node: Node| {
-            let request = v1::CountPartitionsRequest { topic: self.name().to_owned() };
-            let answer =
-                timeout(OLDER_NODE_PATIENCE, client(&node).count_partitions(request)).await;
-            Some((node.address, answer.ok()?.ok()?.into_inner()))
-        };
-        let nodes = self.client().addresses.iter().map(|address| address.node());
-        let mut answers: FuturesUnordered<_> = nodes.map(ask).collect();
-        while let Some(answer) = answers.next().await {
-            let Some((address, counted)) = answer else { continue };
-            if counted.cluster_version >= VERSION_WITHOUT_OLDER_NODES {
-                return None;
-            }
-            if counted.cluster_version == 0 && counted.partitions > 1 {
-                return Some(address);
-            }
-        }
-        None
-    }
 }
 
-fn client(node: &Node) -> GroupsClient<crate::Channel> {
+pub(super) fn client(node: &Node) -> GroupsClient<crate::Channel> {
     GroupsClient::new(node.channel.clone()).max_decoding_message_size(usize::MAX)
 }
 

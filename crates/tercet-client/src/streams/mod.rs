@@ -6,6 +6,7 @@ mod atomic;
 mod consumer;
 mod groups;
 mod reader;
+mod whole_topics;
 
 use std::sync::Arc;
 use std::time::Duration;

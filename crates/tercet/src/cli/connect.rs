@@ -73,20 +73,6 @@ pub(crate) fn open(nodes: &Nodes) -> anyhow::Result<Client> {
 }
 
 /// Warns of the client's own certificates. In TLS 1.3, a client that is refused may see only a closed connection.
-/// Refuses a request for a whole topic if a node that may get it takes the name for the first
-/// partition, as release 0.4.0 does. A new node makes the same check of its leader.
-pub(crate) async fn refuse_older_nodes(client: &Client, name: &str) -> Result<(), Failure> {
-    if name.contains(':') {
-        return Ok(());
-    }
-    let Some(address) = client.stream(name).older_node().await else { return Ok(()) };
-    let why = format!(
-        "the node at {address} runs an older program, which takes {name} for its first partition. Nothing was \
-         changed: install this program on all nodes, or name only new nodes with --node"
-    );
-    Err(Failure::new(1, why))
-}
-
 fn warn_of_expiry(pki: &Pki) {
     let own = Security { client_pki: Some(pki.clone()), ..Security::default() }.certificates();
     let is_past = |ms| UNIX_EPOCH + Duration::from_millis(ms) < SystemTime::now();

@@ -6,7 +6,7 @@ use tercet_client::{ApiError, Client, Reason, Start, StreamHandle};
 use tercet_text::suspect_age_millis;
 
 use super::args::TrimArgs;
-use crate::cli::connect::{open, refuse_older_nodes};
+use crate::cli::connect::open;
 use crate::output::{self, change_failure};
 
 /// The leader cannot count the last records among aborted ones, so a read does.
@@ -44,9 +44,6 @@ pub(crate) async fn trim(args: TrimArgs, json: bool) -> anyhow::Result<u8> {
             Trim::OlderThanMs(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
         }
     };
-    if let Some(name) = &args.stream {
-        refuse_older_nodes(&client, name).await?;
-    }
     let has_odd_age = matches!(what, Trim::OlderThanMs(ms) if suspect_age_millis(ms).is_some());
     let first = match &args.stream {
         Some(name) => trim_stream(&client.stream(name), what, args.accept_loss).await,

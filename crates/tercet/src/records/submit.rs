@@ -7,7 +7,7 @@ use tercet_streams::Name;
 
 use super::args::SubmitArgs;
 use super::submit_lines::{self, Syntax};
-use crate::cli::connect::{CONNECT, open, refuse_older_nodes};
+use crate::cli::connect::{CONNECT, open};
 use crate::output::{self, Failure, api_failure};
 
 /// The stream that a submit appends to, and the key and headers of each record.
@@ -44,10 +44,6 @@ pub(crate) async fn submit(args: SubmitArgs, json: bool) -> anyhow::Result<u8> {
     let key = args.record_key.map(Bytes::from);
     let template = v1::NewRecord { key, headers: args.headers, ..v1::NewRecord::default() };
     let target = Target { client: open(&args.nodes)?, stream: args.stream, template };
-    let may_have_keys = target.template.key.is_some() || args.from_json;
-    if may_have_keys && let Some(name) = &target.stream {
-        refuse_older_nodes(&target.client, name).await?;
-    }
     let options = SubmitOptions {
         key: args.key,
         expect_next: args.expect,

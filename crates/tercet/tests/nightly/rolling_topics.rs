@@ -33,12 +33,18 @@ fn follow_an_old_leader(cluster: &mut Cluster, old: &str) -> anyhow::Result<()> 
     // Whoever leads, an old node would take these for the first partition.
     succeeds("transfer 1")?;
     let tombstone = "submit --stream t --record-key milk --tombstone";
+    let old_node = cluster.address(2);
     for words in [keyed, tombstone, "trim --stream t --keep 0"] {
-        let (is_ok, _, errors) = run(TERCET.as_str(), cluster, words)?;
-        ensure!(!is_ok && errors.contains("name only new nodes"), "{words}: {errors}");
+        let (is_ok, _, errors) =
+            run(TERCET.as_str(), cluster, &format!("{words} --node {old_node}"))?;
+        ensure!(!is_ok && errors.contains("runs an older program"), "{words}: {errors}");
     }
     ensure!(succeeds("read --stream t")? == "first\n");
-    succeeds(keyed)?;
+
+    // A client that begins at an old node goes on to a new one.
+    let both = format!("{keyed} --node {old_node},{}", cluster.address(1));
+    let (is_ok, _, errors) = run(TERCET.as_str(), cluster, &both)?;
+    ensure!(is_ok, "{errors}");
     ensure!(succeeds("read --stream t:3")? == "keyed\n");
     Ok(())
 }

@@ -94,10 +94,8 @@ pub(crate) fn beyond_first_partition(request: &Request, catalog: &Catalog) -> Op
         operation.reach != Reach::Stream && !has_no_key && catalog.has_partitions(&operation.stream)
     };
     let topic = &request.operations().iter().find(needs_routing)?.stream;
-    let why = format!(
-        "the leader runs an older program, which takes the topic for its first partition: name a partition, such \
-         as {topic}:0, or install this program on all nodes"
-    );
+    let why = "the leader runs an older program, which takes the topic for its first partition: \
+               install this program on all nodes, or let a new node lead with `tercet transfer`";
     Some(super::of_stream(topic, ApiError::new(Reason::UpgradeNeeded, why)))
 }
 
