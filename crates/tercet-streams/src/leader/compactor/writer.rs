@@ -26,12 +26,12 @@ use crate::Retention;
 use crate::format::kafka::{APPEND_TIME, BatchHead, BatchWriter, CODEC};
 use crate::format::{EncodedBatch, RecordRef, Survivors, millis};
 
-/// So many merged batches fit into an entry. A read that begins among holes decodes a whole one.
+/// The number of merged batches that fit into an entry. A read among holes decodes a whole one.
 pub(super) const BATCHES_PER_ENTRY: u64 = 4;
-/// A source is *small* if so many of it fit into a merged batch: usually at 1 KiB. It is merged
-/// even if it loses no record, because its framing is a large part of its size.
+/// A *small* source fits this many times into a merged batch, so it usually has at most 1 KiB. It
+/// is merged even if it loses no record, because its framing is a large part of its size.
 const SMALL_PER_MERGED: usize = 64;
-/// So many must also fit without compression: usually at 16 KiB.
+/// Without compression, a small source fits this many times, so it usually has at most 16 KiB.
 const SMALL_PLAIN_PER_MERGED: usize = 4;
 /// A larger batch is split, so that it fits into an entry however badly it compresses.
 const SPLIT_BYTES: usize = 15 << 20;
