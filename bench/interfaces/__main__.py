@@ -1,6 +1,6 @@
 """Times each feature through each interface, beside a baseline, and prints the worst ratio first.
 
-It needs Linux, kcat, confluent-kafka and aiohttp. bench/README.md has the method.
+It needs Linux, kcat, confluent-kafka, aiohttp and Node.js. bench/README.md has the method.
 """
 
 import argparse
@@ -21,6 +21,7 @@ import report
 import rows_backups
 import rows_catalog
 import rows_commands
+import rows_console
 import rows_http
 import rows_kafka
 import rows_python
@@ -35,6 +36,7 @@ ROWS = [
     *rows_python.ROWS,
     *rows_http.ROWS,
     *rows_kafka.ROWS,
+    *rows_console.ROWS,
 ]
 
 

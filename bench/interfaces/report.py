@@ -72,7 +72,8 @@ def _cells(result: Result) -> list[str]:
 
 
 def _pair(work: float, baseline: float, unit: float) -> str:
-    return f"{work / unit:.0f}/{baseline / unit:.0f}"
+    decimals = 1 if min(work, baseline) < 10 * unit else 0
+    return f"{work / unit:.{decimals}f}/{baseline / unit:.{decimals}f}"
 
 
 def _row(result: Result) -> dict[str, Any]:

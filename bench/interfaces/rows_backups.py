@@ -70,7 +70,7 @@ def check_that_verify_finds_damage(stage: Stage) -> None:
     damaged = shutil.copytree(stage.once(first_backup), stage.cluster.dir / "damaged")
     file = max(files_of(damaged), key=lambda it: it.stat().st_size)
     content = bytearray(file.read_bytes())
-    content[stage.workload.random.randrange(len(content))] ^= 1
+    content[stage.random.randrange(len(content))] ^= 1
     file.write_bytes(content)
     try:
         output_of([stage.program, "verify", damaged])

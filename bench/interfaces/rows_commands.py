@@ -85,7 +85,7 @@ def kcat_tail(stage: Stage) -> None:
 
 def wanted_record(stage: Stage) -> int:
     """Picks one of the oldest records, because a search may end at its match."""
-    return stage.workload.random.randrange(stage.workload.count // 20)
+    return stage.random.randrange(stage.workload.count // 20)
 
 
 def wanted_text(stage: Stage) -> str:

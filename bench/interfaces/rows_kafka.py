@@ -14,6 +14,11 @@ READERS = 4
 # Close to the most that a request may have by default.
 HUGE_BATCH_BYTES = 8_000_000
 TINY_FETCH_BYTES = 2_000
+# librdkafka demands that the first limit is no higher than the second.
+TINY_LIMITS = [
+    f"-X{name}={TINY_FETCH_BYTES}"
+    for name in ("message.max.bytes", "fetch.max.bytes", "max.partition.fetch.bytes")
+]
 
 
 def times_by_partition(stage: Stage) -> list[list[int]]:
@@ -21,6 +26,7 @@ def times_by_partition(stage: Stage) -> list[list[int]]:
     for line in output_of(stage.kcat_all(stage.topic, "-f", "%p %T\n")).splitlines():
         partition, time_ms = map(int, line.split())
         times[partition].append(time_ms)
+    stage.push_out_of_memory()
     return times
 
 
@@ -35,7 +41,7 @@ def ask_for_offsets(stage: Stage, time_ms: int) -> list[int]:
 def offsets_for_times(stage: Stage) -> None:
     # Each turn has another time, so that no answer can be remembered.
     count = stage.workload.count
-    time_ms = stage.first_time_ms + stage.workload.random.randrange(count // 4, count * 3 // 4)
+    time_ms = stage.first_time_ms + stage.random.randrange(count // 4, count * 3 // 4)
     expected = []
     for times in stage.once(times_by_partition):
         offset = bisect.bisect_left(times, time_ms)
@@ -49,24 +55,54 @@ def end_offsets(stage: Stage) -> None:
     check_equal("the list of offsets", ask_for_offsets(stage, OFFSET_END), expected)
 
 
-def small_batches(stage: Stage) -> str:
-    """Loads batches that fit a tiny fetch. A larger one would be sent whole."""
-    return stage.load({"batch.num.messages": 10})
+def usual_batches(stage: Stage) -> str:
+    topic = stage.load({})
+    stage.push_out_of_memory()
+    return topic
 
 
+def tiny_batches(stage: Stage) -> str:
+    topic = stage.load({"batch.size": TINY_FETCH_BYTES})
+    stage.push_out_of_memory()
+    return topic
+
+
+def read_with_kcat(stage: Stage, topic: str, *arguments: str) -> None:
+    stage.workload.check(stage.timed_output(stage.kcat_all(topic, *arguments)).splitlines())
+
+
+# Beside the default limits, this row would only show that round trips take time.
 @side("Kafka fetches with tiny limits")
 def tiny_fetches(stage: Stage) -> None:
-    # librdkafka demands that the first limit is no higher than the second.
-    names = ["message.max.bytes", "fetch.max.bytes", "max.partition.fetch.bytes"]
-    limits = [f"-X{name}={TINY_FETCH_BYTES}" for name in names]
-    output = stage.timed_output(stage.kcat_all(stage.once(small_batches), *limits))
-    stage.workload.check(output.splitlines())
+    read_with_kcat(stage, stage.once(usual_batches), *TINY_LIMITS)
 
 
-@side("kcat -C with its default limits")
-def usual_fetches(stage: Stage) -> None:
-    output = stage.timed_output(stage.kcat_all(stage.once(small_batches)))
-    stage.workload.check(output.splitlines())
+@side("the same fetches of batches that fit them")
+def fitting_fetches(stage: Stage) -> None:
+    read_with_kcat(stage, stage.once(tiny_batches), *TINY_LIMITS)
+
+
+def write_quiet_topics(stage: Stage) -> None:
+    """Writes the workload twice: alone, and between the batches of a busy topic."""
+    for value in stage.workload.values:
+        stage.client.stream("alone").append(value)
+    for value in stage.workload.values:
+        stage.client.stream("quiet").append(value)
+        stage.client.stream("busy").append([stage.random.randbytes(16_000)] * 8)
+    stage.push_out_of_memory()
+    output_of(stage.tercet("clean"))
+
+
+@side("Kafka fetches a quiet topic among a busy one, after a cleaning")
+def read_quiet_topic(stage: Stage) -> None:
+    stage.once(write_quiet_topics)
+    read_with_kcat(stage, "quiet")
+
+
+@side("the same records, written alone")
+def read_lone_topic(stage: Stage) -> None:
+    stage.once(write_quiet_topics)
+    read_with_kcat(stage, "alone")
 
 
 def huge_batches(stage: Stage) -> str:
@@ -105,6 +141,7 @@ def readers_in_turn(stage: Stage) -> None:
 
 ROWS = [
     *rows(offsets_for_times, end_offsets, WIDE_TOPIC),
-    *rows(tiny_fetches, usual_fetches, Shape(30_000), Shape(30_000, partitions=12)),
+    *rows(tiny_fetches, fitting_fetches, Shape(20_000), Shape(20_000, partitions=12)),
+    *rows(read_quiet_topic, read_lone_topic, Shape(400)),
     *rows(readers_at_once, readers_in_turn, SMALL, LARGE),
 ]

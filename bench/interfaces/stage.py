@@ -12,6 +12,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
+from random import Random
 from typing import cast
 
 from confluent_kafka import Producer
@@ -25,6 +26,8 @@ PATIENCE = 120
 # The records that are loaded between two flushes. A wide topic thus has several batches in each
 # partition, whatever the speed of the machine.
 LOAD_STEP = 20_000
+# A node keeps its latest 8 MiB of entries in memory.
+FILLER_MEGABYTES = 10
 # By default, librdkafka waits 500 ms for the last fetch, and rests for a second whenever
 # 100,000 records or 64 MB are in its queue.
 READER_SETTINGS = {
@@ -60,10 +63,11 @@ def rows(work: Side, baseline: Side, *shapes: Shape) -> list[Row]:
 
 
 class Stage:
-    def __init__(self, cluster: Cluster, program: Path, workload: Workload) -> None:
+    def __init__(self, cluster: Cluster, program: Path, workload: Workload, seed: int) -> None:
         self.cluster = cluster
         self.program = program
         self.workload = workload
+        self.random = Random(seed)
         self.client = cluster.client(timeout=PATIENCE)
         """For preparations and checks."""
         self.leader = cluster.nodes[cluster.leader() - 1]
@@ -150,6 +154,11 @@ class Stage:
         producer.flush()
         self.check_count(topic)
         return topic
+
+    def push_out_of_memory(self) -> None:
+        """Makes the nodes read all records so far from their files, however few they are."""
+        for _ in range(FILLER_MEGABYTES):
+            self.client.stream("filler").append(bytes(1_000_000))
 
     def check_count(self, topic: str) -> None:
         stored = self.client.topic(topic).describe().records

@@ -10,7 +10,7 @@ from pathlib import Path
 from stage import Row, Side, Stage
 from stopwatch import Cost
 from tercet.testing import Cluster
-from workload import Workload
+from workload import Workload, workload_of
 
 # Nothing is deleted from a cluster, because its cleaning would run during later turns. So this
 # bounds the use of the disk.
@@ -43,13 +43,12 @@ class Result:
 
 
 def measure(row: Row, plan: Plan) -> Result:
-    workload = Workload(row.shape, plan.seed, plan.scale)
+    workload = workload_of(row.shape, plan.seed, plan.scale)
     work = []
     baseline = []
     for runs in itertools.batched(range(plan.runs), RUNS_OF_CLUSTER):
         with new_stage(plan, workload) as stage:
-            # These turns do not count. They make what the row needs, and warm both sides.
-            take_turn(row.work, stage)
+            # This turn does not count, so that a cold baseline flatters no row.
             take_turn(row.baseline, stage)
             for run in runs:
                 # Each side goes first in every other run, since a turn may leave work behind.
@@ -64,7 +63,7 @@ def measure(row: Row, plan: Plan) -> Result:
 @contextmanager
 def new_stage(plan: Plan, workload: Workload) -> Iterator[Stage]:
     with Cluster(program=plan.program, env={"TMPDIR": str(plan.directory)}) as cluster:
-        stage = Stage(cluster, plan.program, workload)
+        stage = Stage(cluster, plan.program, workload, plan.seed)
         with stage.client:
             yield stage
 

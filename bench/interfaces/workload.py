@@ -6,7 +6,7 @@ import zlib
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum, StrEnum
-from functools import cached_property
+from functools import cache, cached_property
 from random import Random
 
 # It stands between binary values in a file. They are random, and so never contain it.
@@ -48,15 +48,15 @@ class Workload:
     """Records that all differ. They have keys if the topic has several partitions."""
 
     def __init__(self, shape: Shape, seed: int, scale: float) -> None:
-        # A row gets the same records whichever other rows are selected.
-        self.random = Random(f"{seed} {shape}")
+        # A row gets the same records, whichever other rows are selected.
+        self._random = Random(f"{seed} {shape}")
         self.shape = shape
         self.is_keyed = shape.partitions > 1
-        self.count = max(20, round(shape.count * scale * self.random.uniform(0.9, 1.1)))
-        self.value_bytes = round(shape.size.value * self.random.uniform(0.9, 1.1))
+        self.count = max(20, round(shape.count * scale * self._random.uniform(0.9, 1.1)))
+        self.value_bytes = round(shape.size.value * self._random.uniform(0.9, 1.1))
         self.delimiter = SEPARATOR if shape.content is Content.BINARY else b"\n"
-        self.keys = [b"%08x-%d" % (self.random.getrandbits(32), it) for it in range(self.count)]
-        self._pool = "".join(self.random.choices(LETTERS, k=POOL_LETTERS))
+        self.keys = [b"%08x-%d" % (self._random.getrandbits(32), it) for it in range(self.count)]
+        self._pool = "".join(self._random.choices(LETTERS, k=POOL_LETTERS))
         self.values = [self._value(number) for number in range(self.count)]
 
     @cached_property
@@ -78,14 +78,20 @@ class Workload:
         check_values(values, self.values, in_order=not self.is_keyed)
 
     def _value(self, number: int) -> bytes:
-        length = int(self.value_bytes * (0.75 + self.random.random() / 2))
+        length = int(self.value_bytes * (0.75 + self._random.random() / 2))
         if self.shape.content is Content.BINARY:
-            return self.random.randbytes(length)
-        start = int(self.random.random() * (POOL_LETTERS - length))
+            return self._random.randbytes(length)
+        start = int(self._random.random() * (POOL_LETTERS - length))
         if self.shape.content is Content.JSON:
             document = {"id": number, "text": self._pool[start : start + length - 26]}
             return json.dumps(document, ensure_ascii=False).encode()
         return f"#{number:08}# {self._pool[start : start + length - 12]}".encode()
+
+
+@cache
+def workload_of(shape: Shape, seed: int, scale: float) -> Workload:
+    """Many rows have one shape, and to make its records takes longer than to read them."""
+    return Workload(shape, seed, scale)
 
 
 class WrongResult(Exception):
