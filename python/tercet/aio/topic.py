@@ -2,6 +2,7 @@
 
 import base64
 import zlib
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from datetime import datetime, timedelta
 from itertools import batched
@@ -10,7 +11,7 @@ from typing import Unpack
 from .. import _arguments
 from .._transport import Json, Transport, key_or_random, path_of
 from ..errors import Error
-from ..partitioners import HASHES, Partitioner, murmur2
+from ..partitioners import HASHES, Hashes, Partitioner, murmur2
 from ..records import Appended, Data, Headers, NewRecord, Record, Values, batch, to_bytes
 from ..settings import Settings, TopicInfo, decode_topic, encode_settings
 from .atomic import PARTS_MAX, Atomic, StreamName
@@ -48,7 +49,7 @@ class Topic:
             )
         self._transport = transport
         self._partitions = partitions
-        self._hash = HASHES[partitioner]
+        self._hashes = HASHES[partitioner]
 
     async def append(
         self,
@@ -75,8 +76,8 @@ class Topic:
             by_murmur2, by_own_hash = (
                 self._split(records, key, len(ids)) if searches else ([], records)
             )
-            for hash_of, some in [(self._hash, by_own_hash), (murmur2, by_murmur2)]:
-                batches = _by_partition(some, key, request_key, hash_of, len(ids))
+            for hashes, some in [(self._hashes, by_own_hash), (murmur2, by_murmur2)]:
+                batches = _by_partition(some, key, request_key, hashes, len(ids))
                 for index, part in sorted(batches.items()):
                     stream = self._partition(index, ids[index])
                     if some is by_murmur2 and any(_is_tombstone(value, key) for value in part):
@@ -234,7 +235,7 @@ class Topic:
 
         It places by murmur2. So with another hash it gets only the keys that the call just deletes.
         """
-        if self._hash is murmur2 or count == 1:
+        if self._hashes is murmur2 or count == 1:
             return records, []
         keys = [_key_of(value, shared_key) for value in records]
         with_values = {
@@ -245,7 +246,7 @@ class Topic:
         return deleted, others
 
     def _hash_of(self, key: Data) -> int:
-        return self._hash(to_bytes("a key", key))
+        return self._hashes([to_bytes("a key", key)])[0]
 
     def _partition(self, index: int, stream_id: int) -> StreamName:
         return StreamName(stored_name(partition_name(self.name, index)), stream_id)
@@ -260,19 +261,20 @@ def _by_partition(
     records: _Batch,
     shared_key: Data | None,
     request_key: str,
-    hash_of: Callable[[bytes], int],
+    hashes: Hashes,
     count: int,
 ) -> dict[int, _Batch]:
     if shared_key is None:
         # Records without a key need no certain partition, but a repeated call must find the same.
         shared_hash = zlib.crc32(request_key.encode())
     else:
-        shared_hash = hash_of(to_bytes("a key", shared_key))
-    batches: dict[int, _Batch] = {}
-    for value in records:
-        own_key = value.key if isinstance(value, NewRecord) else None
-        number = shared_hash if own_key is None else hash_of(to_bytes("a key", own_key))
-        batches.setdefault(number % count, []).append(value)
+        shared_hash = hashes([to_bytes("a key", shared_key)])[0]
+    keys = [value.key if isinstance(value, NewRecord) else None for value in records]
+    own_hashes = iter(hashes([to_bytes("a key", key) for key in keys if key is not None]))
+    batches: dict[int, _Batch] = defaultdict(list)
+    for key, value in zip(keys, records):
+        number = shared_hash if key is None else next(own_hashes)
+        batches[number % count].append(value)
     return batches
 
 
