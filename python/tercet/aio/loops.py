@@ -12,8 +12,8 @@ class Loops:
     """The loops over one sequence. For its items, a new loop replaces those that were left."""
 
     def __init__(self) -> None:
-        # For each loop, the indexes from that of its present item on.
-        self._rests: dict[weakref.ref[object], Sequence[int]] = {}
+        # For each loop that has begun and not ended, what it has not gone past.
+        self._rests: dict[weakref.ref[object], _Rest] = {}
         self.taken: set[int] = set()
         """The indexes of the items that the program has got."""
 
@@ -36,16 +36,28 @@ class Loops:
     def unfinished(self) -> list[int]:
         """Returns the indexes that loops have not gone past, in the order of those loops."""
         rests = list(self._rests.values())
-        return list(dict.fromkeys(index for rest in rests for index in rest))
+        return list(dict.fromkeys(index for rest in rests for index in rest.indexes()))
 
     def is_running_at_end(self) -> bool:
         """Returns whether the program is still within each such loop, at its last item."""
-        return all(loop() and len(rest) == 1 for loop, rest in self._rests.items())
+        return all(loop() and len(rest.indexes()) == 1 for loop, rest in self._rests.items())
 
     def _replace_left(self, order: range) -> None:
         for left in [loop for loop in list(self._rests) if loop() is None]:
-            if rest := [index for index in self._rests.pop(left, ()) if index not in order]:
-                self._rests[left] = rest
+            indexes = self._rests.pop(left, _Rest(())).indexes()
+            if kept := [index for index in indexes if index not in order]:
+                self._rests[left] = _Rest(kept)
+
+
+class _Rest:
+    """The indexes of a loop, from that of its present item on. A step only changes a number."""
+
+    def __init__(self, order: Sequence[int]) -> None:
+        self.order = order
+        self.passed = 0
+
+    def indexes(self) -> Sequence[int]:
+        return self.order[self.passed :]
 
 
 class _Loop[T]:
@@ -53,22 +65,25 @@ class _Loop[T]:
         self._loops = loops
         self._items = items
         self._order = order
-        self._steps = 0
+        self._steps = enumerate(order)
+        self._rest = _Rest(order)
         self._name: weakref.ref[object] = weakref.ref(self)
 
     def __iter__(self) -> Iterator[T]:
         return self
 
     def __next__(self) -> T:
-        if self._steps == 0:
-            self._loops._replace_left(self._order)
-        rest = self._order[self._steps :]
-        if not rest:
+        try:
+            passed, index = next(self._steps)
+        except StopIteration:
             self._loops._rests.pop(self._name, None)
-            raise StopIteration
-        self._loops._rests[self._name] = rest
-        self._steps += 1
-        return self._loops.item(self._items, rest[0])
+            raise
+        if not passed:
+            self._loops._replace_left(self._order)
+            self._loops._rests[self._name] = self._rest
+        self._rest.passed = passed
+        self._loops.taken.add(index)
+        return self._items[index]
 
 
 class _Part[T](list[T]):
