@@ -260,8 +260,10 @@ async def _send(
     ) as it:
         cluster, generation = it.headers.get("Tercet-Cluster"), it.headers.get("Tercet-Generation")
         generation_id = it.headers.get("Tercet-Generation-Id")
+        kind = it.headers.get("Content-Type")
+        phrase = it.reason or ""
         content = await it.read()
-        return Response(it.status, it.reason or "", cluster, generation, generation_id, content)
+        return Response(it.status, phrase, cluster, generation, generation_id, kind, content)
 
 
 async def _fetch_chain(route: Route, server_name: str) -> list[bytes]:

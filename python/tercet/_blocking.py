@@ -141,7 +141,8 @@ def _exchange(connection: http.client.HTTPConnection, request: Request) -> Respo
     with connection.getresponse() as it:
         cluster, generation = it.getheader("Tercet-Cluster"), it.getheader("Tercet-Generation")
         generation_id = it.getheader("Tercet-Generation-Id")
-        return Response(it.status, it.reason, cluster, generation, generation_id, it.read())
+        kind = it.getheader("Content-Type")
+        return Response(it.status, it.reason, cluster, generation, generation_id, kind, it.read())
 
 
 def _reuse(idle: deque[_Connection], route: Route, timeout: float) -> _Connection | None:

@@ -15,6 +15,7 @@ from contextlib import AbstractAsyncContextManager
 from typing import Any, NamedTuple, Protocol
 from urllib.parse import quote, urlencode
 
+from . import _columns
 from ._access import Access
 from ._arguments import instance, seconds, text
 from ._version import __version__
@@ -95,6 +96,8 @@ class Request(NamedTuple):
     """For how long the node may wait for records."""
     patience: float = _ATTEMPT
     """The timeout of the first attempts, after `wait`."""
+    is_read: bool = False
+    """Whether it changes nothing, so that its outcome is never unknown."""
 
 
 class Response(NamedTuple):
@@ -103,6 +106,7 @@ class Response(NamedTuple):
     cluster: str | None
     generation: str | None
     generation_id: str | None
+    content_type: str | None
     content: bytes
 
     @property
@@ -185,14 +189,19 @@ class Transport:
 
     async def get(self, path: str, query: Json, *, has_seq: bool = False, wait: float = 0) -> Json:
         """Reads. `has_seq` ties a request to the generation, since another has other records."""
-        if wait:
-            query = {**query, "wait": _duration(wait)}
-        request = Request("GET", f"{path}?{urlencode(query)}", {}, wait=wait)
+        return await self._call(_read(path, query, None, wait), has_seq, self.timeout)
+
+    async def read_pages(
+        self, path: str, query: Json, body: bytes | None = None, *, has_seq: bool, wait: float
+    ) -> Json:
+        """Does the same for pages of records, in columns if the node knows those."""
+        request = _read(path, query, body, wait)
+        request.headers["Accept"] = f"{_columns.CONTENT_TYPE}, application/json"
         return await self._call(request, has_seq, self.timeout)
 
     async def get_briefly(self, path: str) -> Json:
         """Reads what is not worth the whole timeout."""
-        return await self._call(Request("GET", path, {}), False, min(self.timeout, 2 * _ATTEMPT))
+        return await self._call(_read(path, {}, None, 0), False, min(self.timeout, 2 * _ATTEMPT))
 
     async def write(
         self,
@@ -269,7 +278,7 @@ class Transport:
                 self._preferred = attempt % len(addresses)
                 return {**answer, IS_REPEATED: True} if may_have_happened else answer
             # No later refusal says anything about an attempt that may have got through.
-            may_have_happened |= request.method != "GET" and error.may_have_happened
+            may_have_happened |= not request.is_read and error.may_have_happened
             if error.reason in ("UNAUTHENTICATED", "FORBIDDEN") and self.renew(access):
                 errors.clear()
                 continue
@@ -372,6 +381,14 @@ def no_answer(address: str, error: BaseException) -> Error:
     return Error("LEADERSHIP_LOST", f"{address} gave no answer in HTTP: {why}", "unknown")
 
 
+def _read(path: str, query: Json, body: bytes | None, wait: float) -> Request:
+    if wait:
+        query = {**query, "wait": _duration(wait)}
+    if body is None:
+        return Request("GET", f"{path}?{urlencode(query)}", {}, wait=wait, is_read=True)
+    return _change("POST", path, query, body)._replace(wait=wait, is_read=True)
+
+
 def _change(method: str, path: str, query: Json, body: bytes) -> Request:
     headers = {"Content-Type": "application/json", "Content-Length": str(len(body))}
     # Each attempt adds its timeout.
@@ -391,11 +408,18 @@ def _timed_out(timeout: float, errors: list[Error]) -> Error:
 
 def _parse(address: str, response: Response) -> Json:
     """Returns the body of a successful response, and raises the error in any other."""
+    is_success = response.status == 200 and response.cluster
+    if is_success and response.content_type == _columns.CONTENT_TYPE:
+        try:
+            return _columns.decode(response.content)
+        except ValueError as cause:
+            why = f"{address} answers with a broken page of records ({cause}): check any proxy"
+            raise Error("INVALID", why) from cause
     try:
         body = json.loads(response.content)
     except ValueError:
         body = None
-    if isinstance(body, dict) and response.status == 200 and response.cluster:
+    if isinstance(body, dict) and is_success:
         return body
     if not isinstance(body, dict) or "reason" not in body:
         reason = "NO_LEADER" if response.status >= 500 or response.status == 429 else "INVALID"

@@ -16,7 +16,7 @@ from .aio.keeper import Keeper
 from .aio.queue import Start
 from .aio.reader import PAGE_RECORDS
 from .partitioners import Partitioner
-from .reader import Blocking, Reader, Search, TopicReader
+from .reader import Blocking, ConsumedRecords, Reader, Search, TopicReader
 from .records import Appended, Data, Headers, Record, Values
 from .settings import QueueInfo, QueueSettings, Settings, TopicInfo
 
@@ -282,7 +282,7 @@ class Consumer:
 
     def records(self, *, wait: float | None = None) -> Iterator[Record]:
         """Returns the records after the last commit, until none comes for `wait` seconds."""
-        return Blocking(self._core.records(wait=wait))
+        return ConsumedRecords(self._core.records(wait=wait))
 
     def next_page(self, limit: int = PAGE_RECORDS, *, wait: float | None = None) -> list[Record]:
         """Returns up to `limit` records after the last commit; none after `wait` seconds.

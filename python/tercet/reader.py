@@ -4,6 +4,7 @@ from collections.abc import AsyncIterator, Iterator
 
 from . import aio
 from ._blocking import Forwarded, run
+from .aio.consumer import ConsumerLoop
 from .aio.reader import PAGE_RECORDS
 from .records import Match, Record
 
@@ -47,7 +48,8 @@ class Reader(Blocking[Record]):
 
     def __next__(self) -> Record:
         # A coroutine for each record would slow a read down.
-        return self._core._buffer.popleft() if self._core._buffer else super().__next__()
+        buffer = self._core._buffer
+        return buffer.popleft() if buffer else Blocking.__next__(self)
 
     def next_page(self, limit: int = PAGE_RECORDS, *, wait: float | None = None) -> list[Record]:
         """Returns up to `limit` records, or none if `wait` seconds pass at the end of the stream.
@@ -71,9 +73,22 @@ class TopicReader(Blocking[Record]):
         self._core.__aiter__()
         return self
 
+    def __next__(self) -> Record:
+        buffer = self._core._buffer
+        return buffer.popleft() if buffer else Blocking.__next__(self)
+
     def next_page(self, limit: int = PAGE_RECORDS, *, wait: float | None = None) -> list[Record]:
         """Does the same as `Reader.next_page`. The partitions give their pages in turn."""
         return run(self._core.next_page(limit, wait=wait))
+
+
+class ConsumedRecords(Blocking[Record]):
+    """An iterator over records, from `Consumer.records`."""
+
+    _core: ConsumerLoop
+
+    def __next__(self) -> Record:
+        return self._core.next_fetched() or Blocking.__next__(self)
 
 
 class Search(Blocking[Match]):

@@ -2,9 +2,11 @@
 
 import base64
 import json
+from binascii import b2a_base64
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from functools import cache
 from typing import Any, NamedTuple
 
 Data = bytes | bytearray | memoryview | str
@@ -45,6 +47,18 @@ class TopicRecord(Record):
     """Programs unpack a `Record`, so the partition cannot be one of its fields."""
 
     partition: int | None = None
+
+    def __reduce__(self) -> tuple[object, ...]:
+        """`pickle` cannot name the classes of `record_type`."""
+        return TopicRecord, tuple(self), {"partition": self.partition}
+
+
+@cache
+def record_type(partition: int | None) -> type[Record]:
+    """Returns a class that knows the partition. A dict in each record would double its cost."""
+    if partition is None:
+        return Record
+    return type("TopicRecord", (TopicRecord,), {"partition": partition})
 
 
 @dataclass(frozen=True)
@@ -90,26 +104,40 @@ def batch(values: Values) -> Iterable[Data | NewRecord | None]:
     return values
 
 
-def encode(values: Values, key: Data | None, headers: Headers | None, time: datetime | None) -> str:
+def encode(
+    values: Values, key: Data | None, headers: Headers | None, time: datetime | None
+) -> bytes:
     """Returns records as a JSON list. The other arguments apply to each that lacks its own.
 
-    It writes the text itself, which is twice as fast as `json.dumps` of a dict for each.
+    It writes the text itself, which is several times as fast as `json.dumps` of a dict for each.
     """
-    shared = _encode_fields(key, headers, time)
-    shared_text = "".join(shared.values())
-    records = []
+    shared_key = b"" if key is None else _encode_key(key)
+    shared_headers = b"" if headers is None else _encode_headers(headers)
+    shared_time = b"" if time is None else _encode_time(time)
+    shared = shared_key + shared_headers + shared_time
+    # One `join` of all pieces copies each value only once.
+    pieces = [b"["]
+    opening = b'{"value":'
     for value in batch(values):
-        fields = shared_text
+        fields = shared
         if isinstance(value, NewRecord):
-            own = _encode_fields(value.key, value.headers, value.time)
-            value, fields = value.value, "".join({**shared, **own}.values())
-        records.append(f'{{"value":{_encode_data("a value", value)}{fields}}}')
-    return f"[{','.join(records)}]"
+            fields = shared_key if value.key is None else _encode_key(value.key)
+            fields += shared_headers if value.headers is None else _encode_headers(value.headers)
+            fields += shared_time if value.time is None else _encode_time(value.time)
+            value = value.value
+        if value is None:
+            pieces += (opening, b"null", fields, b"}")
+        else:
+            text = b2a_base64(to_bytes("a value", value), newline=False)
+            pieces += (opening, b'{"base64":"', text, b'"}', fields, b"}")
+        opening = b',{"value":'
+    pieces.append(b"]")
+    return b"".join(pieces)
 
 
-def decode(record: dict[str, Any]) -> Record:
+def decode(record: dict[str, Any], partition: int | None = None) -> Record:
     value, headers = _decode_data(record["value"]), record.get("headers", ())
-    return Record(
+    return record_type(partition)(
         record["seq"],
         value or b"",
         _decode_data(record.get("key")),
@@ -119,10 +147,12 @@ def decode(record: dict[str, Any]) -> Record:
     )
 
 
-def decode_of_partition(record: dict[str, Any], partition: int) -> Record:
-    decoded = TopicRecord(*decode(record))
-    decoded.partition = partition
-    return decoded
+def records_of(page: dict[str, Any]) -> list[Record]:
+    """Returns the records of a page. Those that came in columns are decoded already."""
+    records: list[Any] = page["records"]
+    if records and isinstance(records[0], Record):
+        return records
+    return [decode(record, page.get("partition")) for record in records]
 
 
 def milliseconds(time: datetime) -> int:
@@ -143,40 +173,38 @@ def time_text(time: datetime) -> str:
 
 
 def to_bytes(what: str, data: object) -> bytes:
+    if type(data) is bytes:
+        return data
     if not isinstance(data, _DATA):
         raise _no_data(what, data)
     return data.encode() if isinstance(data, str) else bytes(data)
 
 
-def _encode_fields(
-    key: Data | None, headers: Headers | None, time: datetime | None
-) -> dict[str, str]:
-    """Returns the text of each field that is given, with a comma before it."""
-    fields = {}
-    if key is not None:
-        fields["key"] = f',"key":{_encode_data("a key", key)}'
-    if headers is not None:
-        pairs = headers.items() if isinstance(headers, Mapping) else headers
-        if not isinstance(pairs, Iterable):
-            raise TypeError(_HEADERS)
-        fields["headers"] = f',"headers":[{",".join(map(_encode_header, pairs))}]'
-    if time is not None:
-        fields["time"] = f',"time_ms":{milliseconds(time)}'
-    return fields
+def _encode_key(key: Data) -> bytes:
+    return b',"key":' + _encode_data("a key", key)
 
 
-def _encode_header(pair: object) -> str:
+def _encode_headers(headers: Headers) -> bytes:
+    pairs = headers.items() if isinstance(headers, Mapping) else headers
+    if not isinstance(pairs, Iterable):
+        raise TypeError(_HEADERS)
+    return b',"headers":[%b]' % b",".join(map(_encode_header, pairs))
+
+
+def _encode_header(pair: object) -> bytes:
     if not (isinstance(pair, (tuple, list)) and len(pair) == 2 and isinstance(pair[0], str)):
         raise TypeError(_HEADERS)
-    value = _encode_data("the value of a header", pair[1])
-    return f'{{"name":{json.dumps(pair[0])},"value":{value}}}'
+    value = b"null" if pair[1] is None else _encode_data("the value of a header", pair[1])
+    return b'{"name":%b,"value":%b}' % (json.dumps(pair[0]).encode(), value)
 
 
-def _encode_data(what: str, data: object) -> str:
-    if data is None:
-        return "null"
+def _encode_time(time: datetime) -> bytes:
+    return b',"time_ms":%d' % milliseconds(time)
+
+
+def _encode_data(what: str, data: object) -> bytes:
     # Text is base64 as well, because escapes could make it six times as long.
-    return f'{{"base64":"{base64.b64encode(to_bytes(what, data)).decode()}"}}'
+    return b'{"base64":"%b"}' % b2a_base64(to_bytes(what, data), newline=False)
 
 
 def _decode_data(data: str | dict[str, str] | None) -> bytes | None:

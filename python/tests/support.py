@@ -98,8 +98,9 @@ def free_address():
 class Proxy(ThreadingHTTPServer):
     """Stands before a node. Each item of `script` decides the fate of one request:
 
-    "lose" drops the node's response, a pair of a status and a body answers in the node's place, and
-    "close" closes the connection after the response. Further requests pass.
+    "lose" drops the node's response, a pair of a status and a body answers in the node's place,
+    "cut" drops the last byte of its body, and "close" closes the connection after the response.
+    Further requests pass.
     """
 
     def __init__(self, node, *script):
@@ -134,8 +135,11 @@ class Relay(BaseHTTPRequestHandler):
             node.request(self.command, self.path, body or None, dict(self.headers))
             response = node.getresponse()
             status, content = response.status, response.read()
-            headers = [it for it in response.getheaders() if it[0].startswith("tercet-")]
+            kept = ("tercet-", "content-type")
+            headers = [it for it in response.getheaders() if it[0].startswith(kept)]
             node.close()
+        if fate == "cut":
+            content = content[:-1]
         self.close_connection = fate in ("lose", "close")
         if fate != "lose":
             with suppress(ConnectionError):

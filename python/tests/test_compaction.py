@@ -6,6 +6,7 @@ from datetime import timedelta
 import pytest
 from support import eventually, fails, run, values
 from tercet import NewRecord
+from tercet.aio.reader import LOOP_RECORDS
 
 
 @pytest.fixture
@@ -33,14 +34,17 @@ def follow_advice(cluster, error):
 
 
 def test_a_read_includes_the_record_that_has_replaced_an_unread_one(shared, stream, source):
-    stream.append([NewRecord("old", key=str(key)) for key in range(2001)])
+    fetched = range(LOOP_RECORDS)
+    unread = range(LOOP_RECORDS, LOOP_RECORDS + 1001)
+    for keys in [fetched, unread]:
+        stream.append([NewRecord("old", key=str(key)) for key in keys])
     table = {}
     for record in source.read():
         table[record.key] = record.value
         if record.seq == 1:
-            stream.append([NewRecord("new", key=str(key)) for key in range(1000, 2001)])
-            compact(shared, stream, lambda seqs: len(seqs) == 2001)
-    assert list(table.values()) == [b"old"] * 1000 + [b"new"] * 1001
+            stream.append([NewRecord("new", key=str(key)) for key in unread])
+            compact(shared, stream, lambda seqs: unread.stop not in seqs and unread[1] not in seqs)
+    assert list(table.values()) == [b"old"] * len(fetched) + [b"new"] * len(unread)
 
 
 def test_a_reader_that_has_missed_a_tombstone_fails(shared, stream, topic):

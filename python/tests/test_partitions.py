@@ -1,5 +1,6 @@
 """Reading, consuming and trimming all partitions of a topic, and naming one of them."""
 
+import json
 import pickle
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
@@ -7,8 +8,9 @@ from itertools import groupby, islice
 
 import pytest
 import tercet
-from support import TIMEOUT, Proxy, background, fails, on_both_networks, values
+from support import TIMEOUT, Proxy, background, eventually, fails, on_both_networks, refusal, values
 from tercet import NewRecord
+from tercet.aio.reader import LOOP_RECORDS, PAGE_RECORDS
 
 SENT = [b"%03d" % number for number in range(100)]
 
@@ -93,26 +95,30 @@ def test_the_next_instance_hears_of_a_gap_in_a_partition_that_was_never_read(cli
 
 
 @pytest.mark.parametrize(
-    "begin",
-    [tercet.Topic.read, tercet.Topic.follow, lambda topic: topic.consumer("c").records(wait=0)],
+    ("begin", "page_records"),
+    [
+        (tercet.Topic.read, LOOP_RECORDS),
+        (tercet.Topic.follow, LOOP_RECORDS),
+        (lambda topic: topic.consumer("c").records(wait=0), PAGE_RECORDS),
+    ],
 )
-@pytest.mark.parametrize("count", [3, 1001])
-def test_a_trim_takes_no_records_in_silence_before_their_turn(topic, begin, count):
+def test_a_trim_takes_no_records_in_silence_before_their_turn(topic, begin, page_records):
     topic.partitions()[0].append("first")
-    topic.partitions()[3].append(["waits"] * count)
+    topic.partitions()[2].append(["short"] * 3)
+    topic.partitions()[3].append(["waits"] * page_records)
+    topic.partitions()[3].append("lost")
     records = iter(begin(topic))
     assert next(records).value == b"first"
     topic.trim(keep=0)
-    first_page = list(islice(records, min(count, 1000)))
-    assert values(first_page) == [b"waits"] * min(count, 1000)
-    if count > 1000:
-        with fails("TRIMMED"):
-            next(records)
+    assert values(islice(records, 3 + page_records)) == [b"short"] * 3 + [b"waits"] * page_records
+    with fails("TRIMMED"):
+        next(records)
 
 
 def test_a_loop_lets_the_partitions_take_turns(topic):
     for partition in topic.partitions()[:2]:
-        partition.append(["a"] * 1500)
+        partition.append(["a"] * LOOP_RECORDS)
+        partition.append("b")
     turns = [partition for partition, _ in groupby(it.partition for it in topic.read())]
     assert turns == [0, 1, 0, 1]
 
@@ -135,6 +141,68 @@ def test_an_idle_consumer_makes_few_requests_however_many_partitions_it_has(shar
         before = len(proxy.requests)
         assert consumer.next_page(wait=1) == []
     assert len(proxy.requests) - before < 20
+
+
+def test_a_wide_topic_takes_few_requests(shared, topic):
+    topic.configure(partitions=300)
+    fill(topic)
+    with Proxy(shared.nodes[0]) as proxy, tercet.Client(proxy.url, timeout=TIMEOUT) as client:
+        wide = client.topic(topic.name)
+        for records in [wide.read(), wide.read(last=100), wide.consumer("c").records(wait=0)]:
+            assert sorted(values(records)) == SENT
+    assert len(proxy.requests) < 20
+
+
+def test_partitions_that_find_no_room_in_an_answer_lose_nothing(topic):
+    topic.configure(partitions=8)
+    for partition in topic.partitions():
+        partition.append([bytes(500_000)] * 5)
+    expected = [(partition, seq) for partition in range(8) for seq in range(1, 6)]
+    for records in [topic.read(), topic.read(last=5), topic.consumer("c").records(wait=0)]:
+        places = [(record.partition, record.seq) for record in records]
+        assert sorted(places, key=lambda place: place[0]) == expected
+
+
+def test_a_follower_waits_in_all_partitions_with_one_request(shared, topic, monkeypatch):
+    monkeypatch.setattr("tercet.aio.source.LONG_POLL", TIMEOUT)
+    with Proxy(shared.nodes[0]) as proxy, tercet.Client(proxy.url, timeout=TIMEOUT) as client:
+        reader = client.topic(topic.name).follow(last=0)
+        before = len(proxy.requests)
+        waiting = background(reader.next_page)
+        eventually(lambda: len(proxy.requests) > before)
+        topic.partitions()[2].append("a")
+        assert [record.partition for record in waiting.result(TIMEOUT)] == [2]
+        assert len(proxy.requests) == before + 1
+
+
+def test_a_read_of_a_topic_is_repeated_and_never_has_an_unknown_outcome(shared, topic):
+    fill(topic)
+    with Proxy(shared.nodes[0]) as proxy, tercet.Client(proxy.url, timeout=TIMEOUT) as client:
+        reader = client.topic(topic.name).read()
+        proxy.script = ["lose", refusal(403, "FORBIDDEN")]
+        with fails("FORBIDDEN", "not_appended"):
+            reader.next_page()
+        assert proxy.requests[-1]["Tercet-Generation"]
+        assert sorted(values(reader)) == SENT
+
+
+def test_a_read_goes_on_at_a_node_that_reads_only_single_partitions(shared, topic):
+    fill(topic)
+    detail = f"there is no POST /v1/topics/{topic.name}/read: see /openapi.json"
+    old = {"reason": "INVALID", "outcome": "not_appended", "detail": detail}
+    with Proxy(shared.nodes[0]) as proxy, tercet.Client(proxy.url, timeout=TIMEOUT) as client:
+        reader = client.topic(topic.name).read()
+        proxy.script = [(404, json.dumps(old))]
+        found = [(record.partition, record) for record in reader]
+    assert found == [(record.partition, record) for record in topic.read()]
+
+
+def test_a_rewind_repeats_the_pages_in_their_order(topic):
+    fill(topic)
+    consumer = topic.consumer("c")
+    pages = [consumer.read_ahead() for _ in range(3)]
+    consumer.rewind()
+    assert [consumer.read_ahead() for _ in range(3)] == pages
 
 
 def test_a_failed_page_comes_again_before_those_of_other_partitions(topic):

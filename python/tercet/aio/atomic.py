@@ -101,7 +101,7 @@ class Atomic:
         keeps_empty: bool,
     ) -> None:
         name, records = _name(stream), encode(values, key, headers, time)
-        if records != "[]" or keeps_empty:
+        if records != b"[]" or keeps_empty:
             condition = counts(expect_next=expect_next, stream_id=_id(stream))
             self._parts["appends"].append({"stream": name, "records": records, **condition})
 
@@ -153,11 +153,9 @@ class Atomic:
     ) -> list[Appended]:
         numbers = {"expect_next", "next_seq", "before", "accept"}
         has_seq = any(numbers & part.keys() for kind in parts.values() for part in kind)
-        lists = ",".join(f'"{kind}":[{",".join(map(_dumps, parts[kind]))}]' for kind in parts)
 
         def post(*, is_exact: bool) -> Awaitable[Json]:
-            fields = f'{lists},"exact_units":true' if is_exact else lists
-            body = f"{{{fields}}}".encode()
+            body = _encode_request(parts, is_exact=is_exact)
             path = path_of("append")
             has_ack = "acks" in parts
             return transport.write(
@@ -178,12 +176,22 @@ class Atomic:
         ]
 
 
-def _dumps(part: Json) -> str:
-    """Returns a part of a request as JSON, which its records are already."""
-    fields = (
-        f'"{name}":{it if name == "records" else json.dumps(it)}' for name, it in part.items()
-    )
-    return f"{{{','.join(fields)}}}"
+def _encode_request(parts: dict[str, list[Json]], *, is_exact: bool) -> bytes:
+    """Returns a request as JSON, which its records are already. It copies them only once."""
+    others: Json = {kind: of_kind for kind, of_kind in parts.items() if kind != "appends"}
+    if is_exact:
+        others["exact_units"] = True
+    pieces = [_unclosed(others), b',"appends":[']
+    for index, append in enumerate(parts["appends"]):
+        fields = dict(append)
+        records = fields.pop("records")
+        pieces += (b"," if index else b"", _unclosed(fields), b',"records":', records, b"}")
+    pieces.append(b"]}")
+    return b"".join(pieces)
+
+
+def _unclosed(fields: Json) -> bytes:
+    return json.dumps(fields).removesuffix("}").encode()
 
 
 def _name(stream: StreamName | str) -> str:

@@ -11,7 +11,7 @@ from itertools import islice
 from shlex import quote
 
 from .._arguments import instance, text
-from .._transport import Transport
+from .._transport import Json, Transport
 from ..errors import Conflict, Error
 from ..records import Appended, Record
 from .atomic import PARTS_MAX, Atomic
@@ -46,6 +46,10 @@ class Consumer:
         self._beginnings: dict[int, Mark] = {}
         # The partitions in which another has moved the offset.
         self._stale: set[int] = set()
+        # The partitions of a topic that may have neither an offset nor a returned record.
+        self._unread: list[int] = []
+        # The partition of the records that were returned last.
+        self._latest: int | None = None
         self._may_commit = False
         self._returned = Returned()
         self._forget_pages()
@@ -65,9 +69,9 @@ class Consumer:
     def __aiter__(self) -> AsyncIterator[Record]:
         return self.records()
 
-    def records(self, *, wait: float | None = None) -> AsyncIterator[Record]:
+    def records(self, *, wait: float | None = None) -> ConsumerLoop:
         """Returns the records after the last commit, until none comes for `wait` seconds."""
-        loop = _Loop(self, wait_seconds(wait))
+        loop = ConsumerLoop(self, wait_seconds(wait))
         self.rewind()  # The last loop may have ended with an exception, in the middle of its work.
         return loop
 
@@ -89,12 +93,13 @@ class Consumer:
 
     def rewind(self) -> None:
         """Goes back to the last commit, so that the uncommitted records are returned again."""
+        self._latest = None
         if self._returned:
             self._source.turn = self._returned.first_partition()
         for partition, reader in enumerate(self._source.readers):
             start = self._start_of(partition)
             if start and start.next_seq != reader.next_seq:
-                self._source.readers[partition] = self._reader_at(partition, reader.stream_id)
+                self._source.replace(partition, self._reader_at(partition, reader.stream_id))
         self._returned.clear()
         self._forget_pages()
 
@@ -130,15 +135,16 @@ class Consumer:
         self._source = StreamSource(self._reader_at(0, offset.stream_id))
 
     async def _open_topic(self, topic: str) -> None:
-        async def open_reader(partition: int, stream_id: int) -> Reader:
+        def new_reader(partition: int, described: Json) -> Reader:
             offset = Offset(self._transport, partition_name(topic, partition), self.name)
-            await offset.load(stream_id)
+            offset.find_in(described)
             self._offsets.append(offset)
-            return self._reader_at(partition, stream_id)
+            self._unread.append(partition)
+            return self._reader_at(partition, described["id"])
 
         self._topic = topic
-        self._source = source = TopicSource(self._transport, topic, open_reader, follows=True)
-        await source.look()
+        self._source = source = TopicSource(self._transport, topic, new_reader, follows=True)
+        await source.find_partitions()
 
     def _start_of(self, partition: int) -> Mark | None:
         return self._offsets[partition].stored or self._beginnings.get(partition)
@@ -152,7 +158,6 @@ class Consumer:
             follows=True,
             stream_id=stream_id,
             purged_seq=start.purged_seq if start else None,
-            partition=None if self._topic is None else partition,
             reset_command=self._reset_command(partition),
         )
 
@@ -186,18 +191,31 @@ class Consumer:
         self._may_have_doubles = may_have_doubles
 
     async def _page(self, limit: int, wait: float) -> list[Record]:
-        records = await self._take(limit, limit, wait)
-        return self._pages.new(records) if records else []
+        partition = await self._ready(limit, wait)
+        return [] if partition is None else self._pages.new(self._take(partition, limit))
 
     async def _next_in_loop(self, wait: float) -> Record:
-        records = await self._take(1, PAGE_RECORDS, wait)
-        if not records:
+        partition = await self._ready(PAGE_RECORDS, wait)
+        if partition is None:
             raise StopAsyncIteration
         self._has_looped = True
-        return records[0]
+        return self._take(partition, 1)[0]
 
-    async def _take(self, count: int, limit: int, wait: float) -> list[Record]:
-        """Returns up to `count` records, and fetches `limit` if there are none."""
+    def _next_fetched(self) -> Record | None:
+        """Does the same without a coroutine, if the record is next in the present page."""
+        if self._latest is None or self._stale:
+            return None
+        reader = self._source.readers[self._latest]
+        if not reader._buffer:
+            return None
+        self._has_looped = True
+        self._source.moved.add(self._latest)
+        self._returned.add_one(self._latest, reader._buffer[0], reader._purged_seq or 0)
+        return reader._buffer.popleft()
+
+    async def _ready(self, limit: int, wait: float) -> int | None:
+        """Returns a partition whose reader has records, and fetches up to `limit` if none has."""
+        self._latest = None
         if not self._may_commit:
             closes = self._transport.closes
             await check_may_commit(self._transport, self.name)
@@ -207,17 +225,19 @@ class Consumer:
             stream_id = self._source.readers[partition].stream_id
             await self._offsets[partition].load(stream_id)
             if self._start_of(partition):
-                self._source.readers[partition] = self._reader_at(partition, stream_id)
+                self._source.replace(partition, self._reader_at(partition, stream_id))
             self._stale.remove(partition)
-        ready = await self._source.ready(limit, wait)
-        if ready is None:
-            return []
-        reader = self._source.readers[ready]
+        return await self._source.ready(limit, wait)
+
+    def _take(self, partition: int, count: int) -> list[Record]:
+        reader = self._source.readers[partition]
         purged_seq = reader._purged_seq or 0
         # They are noted first, so that Ctrl-C cannot take them past a rewind.
         records = list(islice(reader._buffer, count))
-        self._beginnings.setdefault(ready, Mark(records[0].seq, purged_seq))
-        self._returned.add(ready, records, purged_seq)
+        self._beginnings.setdefault(partition, Mark(records[0].seq, purged_seq))
+        self._source.moved.add(partition)
+        self._returned.add(partition, records, purged_seq)
+        self._latest = partition
         return reader._take(count)
 
     def _marks_after(self, record: Record) -> dict[int, Mark]:
@@ -245,18 +265,28 @@ class Consumer:
                 "the page may have failed"
             )
         marks = {}
-        for partition, reader in enumerate(self._source.readers):
-            start = self._start_of(partition)
-            if start is None and self._topic is not None:
-                continue  # It has returned nothing, and `_store_unread` gives it an offset.
-            if reader.next_seq and not (start and start.next_seq == reader.next_seq):
-                marks[partition] = Mark(reader.next_seq, reader._purged_seq)
+        # A look at all partitions would make the commits of a wide topic slow.
+        for partition in sorted(self._source.moved):
+            if mark := self._mark_beyond_offset(partition):
+                marks[partition] = mark
+            else:
+                self._source.moved.remove(partition)
         return marks
+
+    def _mark_beyond_offset(self, partition: int) -> Mark | None:
+        """Returns the place of a reader, if a commit of all pages has to store it."""
+        reader = self._source.readers[partition]
+        start = self._start_of(partition)
+        if start is None and self._topic is not None:
+            return None  # It has returned nothing, and `_store_unread` gives it an offset.
+        if not reader.next_seq or (start and start.next_seq == reader.next_seq):
+            return None
+        return Mark(reader.next_seq, reader._purged_seq)
 
     def _unfinished(self) -> list[Record]:
         """Returns the uncommitted records that a loop over a page has not gone past."""
-        offsets = self.offsets
-        return [it for it in self._pages.unfinished() if it.seq >= (offsets[partition_of(it)] or 0)]
+        records = self._pages.unfinished()
+        return [it for it in records if it.seq >= (self._offsets[partition_of(it)].next_seq or 0)]
 
     async def _commit_pages(self, progress: Progress) -> None:
         marks = self._marks_after_pages()
@@ -313,13 +343,12 @@ class Consumer:
 
     async def _store_unread(self) -> None:
         """Gives an offset to each partition without one. Else a later instance would see no gap."""
-        if self._topic is None:
-            return
-        unread = {
-            partition: Mark(reader.next_seq, reader._purged_seq)
-            for partition, reader in enumerate(self._source.readers)
-            if reader.next_seq and not self._start_of(partition) and partition not in self._stale
-        }
+        self._unread = [partition for partition in self._unread if not self._start_of(partition)]
+        unread = {}
+        for partition in self._unread:
+            reader = self._source.readers[partition]
+            if reader.next_seq and partition not in self._stale:
+                unread[partition] = Mark(reader.next_seq, reader._purged_seq)
         while marks := _first_of(unread):
             unread = {partition: unread[partition] for partition in unread.keys() - marks.keys()}
             try:
@@ -379,7 +408,7 @@ class _Moved(Exception):
         self.is_own = is_own
 
 
-class _Loop(AsyncIterator[Record]):
+class ConsumerLoop(AsyncIterator[Record]):
     """Unlike a generator, it goes on after a wait that was cancelled or has failed."""
 
     def __init__(self, consumer: Consumer, wait: float) -> None:
@@ -388,8 +417,12 @@ class _Loop(AsyncIterator[Record]):
         self._closes = consumer._transport.closes
 
     async def __anext__(self) -> Record:
+        return self.next_fetched() or await self._consumer._next_in_loop(self._wait)
+
+    def next_fetched(self) -> Record | None:
+        """Returns the next record, if that needs no request."""
         self._consumer._transport.raise_if_closed(self._closes)
-        return await self._consumer._next_in_loop(self._wait)
+        return self._consumer._next_fetched()
 
 
 def _first_of(marks: dict[int, Mark]) -> dict[int, Mark]:

@@ -43,8 +43,13 @@ class Offset:
                 raise
             return
         if stream_id in (None, answer["stream_id"]):
-            self.stream_id = answer["stream_id"]
-            self.stored = Mark(answer["next_seq"], answer.get("purged_seq"))
+            self._note(answer["stream_id"], answer)
+
+    def find_in(self, described: Json) -> None:
+        """Takes the offset from the description of its stream, if that has one."""
+        for stored in described["consumers"]:
+            if stored["name"] == self._consumer:
+                self._note(described["id"], stored)
 
     def position(self, stream_id: int | None, mark: Mark) -> Json:
         """Returns the part of a request that moves the offset, unless another has moved it."""
@@ -62,3 +67,7 @@ class Offset:
 
     def is_cause_of(self, error: Error) -> bool:
         return (error.stream, error.consumer) == (stored_name(self.stream), self._consumer)
+
+    def _note(self, stream_id: int, stored: Json) -> None:
+        self.stream_id = stream_id
+        self.stored = Mark(stored["next_seq"], stored.get("purged_seq"))

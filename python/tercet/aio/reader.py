@@ -10,15 +10,17 @@ from datetime import datetime
 from .._arguments import counts, instance, seconds
 from .._transport import Json, Transport, path_of
 from ..errors import Error
-from ..records import Record, decode, decode_of_partition, time_text
+from ..records import Record, records_of, time_text
 from .fallbacks import is_about
 from .partitions import explain_deadline, get_of_stream, stored_name
 
 PAGE_RECORDS = 1000
+# The most records of a page that a loop fetches. A node also ends a page at about 4 MiB.
+LOOP_RECORDS = 10_000
 # The longest wait of one request, in seconds. A paused node is noticed only after it.
 LONG_POLL = 1.0
 # A node cannot wait for a stream that does not exist, so the reader polls.
-_CREATION_POLL = 0.1
+CREATION_POLL = 0.1
 
 
 class Reader(AsyncIterator[Record]):
@@ -33,15 +35,12 @@ class Reader(AsyncIterator[Record]):
         follows: bool,
         stream_id: int | None = None,
         purged_seq: int | None = None,
-        partition: int | None = None,
         reset_command: str | None = None,
     ) -> None:
         self.stream_id = stream_id
         self.has_missed_tombstones = False
         self._transport = transport
         self._stream = stream
-        # The number that the records get, if this is one of the readers of a topic.
-        self._partition = partition
         # What takes the consumer of this reader back to the first record.
         self._reset_command = reset_command
         self._start = start
@@ -68,12 +67,9 @@ class Reader(AsyncIterator[Record]):
         while not self._buffer:
             if self._follows:
                 await self._wait_in_loop()
-            elif self._until is None:
-                await self._fetch(PAGE_RECORDS, 0)
-                self._until = self._end_seq
-            # A compaction may have replaced an unread record by one beyond `_until`.
-            elif self._is_before(min(max(self._until, self._compacted_seq), self._end_seq)):
-                await self._fetch(PAGE_RECORDS, 0)
+            elif self._is_unfinished():
+                await self._fetch(LOOP_RECORDS, 0)
+                self._note_end_of_loop()
             else:
                 raise StopAsyncIteration
         return self._buffer.popleft()
@@ -87,7 +83,27 @@ class Reader(AsyncIterator[Record]):
         return self._take(limit)
 
     def _take(self, limit: int) -> list[Record]:
-        return [self._buffer.popleft() for _ in range(min(limit, len(self._buffer)))]
+        if limit < len(self._buffer):
+            return [self._buffer.popleft() for _ in range(limit)]
+        records = list(self._buffer)
+        self._buffer.clear()
+        return records
+
+    def _is_unfinished(self) -> bool:
+        """Returns whether the present loop over `read()` needs a further page."""
+        if self._until is None:
+            return True
+        # A compaction may have replaced an unread record by one beyond `_until`.
+        return self._is_before(min(max(self._until, self._compacted_seq), self._end_seq))
+
+    def _note_end_of_loop(self) -> None:
+        """The first answer that a loop gets says where it ends."""
+        if self._until is None:
+            self._until = self._end_seq
+
+    def _backlog(self) -> int:
+        """Returns how many numbers are known to lie beyond the last page."""
+        return max(self._end_seq - int(self._start.get("from", self._end_seq)), 0)
 
     async def _open(self) -> None:
         """Fixes the stream's id, and what a start such as `last` means now."""
@@ -101,7 +117,7 @@ class Reader(AsyncIterator[Record]):
         closes, self._closes = self._closes, None
         if closes is not None:
             self._transport.raise_if_closed(closes)
-        await self._fill(PAGE_RECORDS, math.inf)
+        await self._fill(LOOP_RECORDS, math.inf)
         self._closes = closes
 
     async def _fill(self, limit: int, wait: float) -> None:
@@ -129,17 +145,18 @@ class Reader(AsyncIterator[Record]):
                 raise
             if "last" in self._start:
                 self._start = {}  # All records of the stream will be new.
-            await self._transport.network.sleep(min(wait, _CREATION_POLL))
+            await self._transport.network.sleep(min(wait, CREATION_POLL))
             return
+        self._take_page(page, start)
+
+    def _take_page(self, page: Json, start: Json) -> None:
+        """Moves on by a page that was asked for at `start`."""
         if self._start is not start:
             return  # Another task has read on, and this page would move the reader back.
         purged_seq = page.get("purged_seq", 0)
         if self._has_lost_tombstone(purged_seq):
             raise self._missed_tombstone()
-        if self._partition is None:
-            records = [decode(it) for it in page["records"]]
-        else:
-            records = [decode_of_partition(it, self._partition) for it in page["records"]]
+        records = records_of(page)
         self._compacted_seq = page.get("compacted_seq", 0)
         self.stream_id, self._end_seq = page["stream_id"], page["end_seq"]
         # Both at once, so that Ctrl-C cannot separate the records from their place.
@@ -154,7 +171,7 @@ class Reader(AsyncIterator[Record]):
             query["wait"] = "0s"
 
         def get(path: str, **more: str) -> Awaitable[Json]:
-            return self._transport.get(path, {**query, **more}, has_seq=has_seq, wait=wait)
+            return self._transport.read_pages(path, {**query, **more}, has_seq=has_seq, wait=wait)
 
         if self.stream_id is None:
             return await get_of_stream(self._stream, ["records"], get)

@@ -1,9 +1,11 @@
 """What a consumer has returned since its last commit, and the signs that the work on it failed."""
 
 import sys
-from collections import OrderedDict
+from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import repeat
+from operator import attrgetter
 
 from ..records import Record
 from .loops import Loops
@@ -21,7 +23,8 @@ class _Run:
 
     partition: int
     first_seq: int
-    end: Mark
+    next_seq: int
+    purged_seq: int
 
 
 class Returned:
@@ -29,8 +32,8 @@ class Returned:
 
     def __init__(self) -> None:
         self._runs: list[_Run] = []
-        # The hashes of the latest records by their places, since a `Record` has no stream.
-        self._hashes: OrderedDict[tuple[int, int], int] = OrderedDict()
+        # The partition, the number and the hash of the latest records. A `Record` has no stream.
+        self._latest: deque[tuple[int, int, int]] = deque(maxlen=_REMEMBERED_MAX)
         # The highest number that each partition has ever returned.
         self._highest: dict[int, int] = {}
 
@@ -41,43 +44,51 @@ class Returned:
         return self._runs[0].partition
 
     def add(self, partition: int, records: list[Record], purged_seq: int) -> None:
-        end = Mark(records[-1].seq + 1, purged_seq)
-        last = self._runs[-1] if self._runs else None
-        if last and last.partition == partition and last.end.purged_seq == purged_seq:
-            last.end = end
-        else:
-            self._runs.append(_Run(partition, records[0].seq, end))
-        if len(self._runs) > _RUNS_MAX:
-            self._thin_out()
-        self._highest[partition] = max(self._highest.get(partition, 0), records[-1].seq)
-        self._hashes.update(((partition, record.seq), hash(record)) for record in records)
-        while len(self._hashes) > _REMEMBERED_MAX:
-            self._hashes.popitem(last=False)
+        self._extend_runs(partition, records[0].seq, records[-1].seq, purged_seq)
+        seqs = map(attrgetter("seq"), records)
+        self._latest.extend(zip(repeat(partition), seqs, map(hash, records)))
+
+    def add_one(self, partition: int, record: Record, purged_seq: int) -> None:
+        self._extend_runs(partition, record.seq, record.seq, purged_seq)
+        self._latest.append((partition, record.seq, hash(record)))
 
     def has_ever_had(self, record: Record) -> bool:
-        partition = partition_of(record)
-        known = self._hashes.get((partition, record.seq), hash(record))
-        return record.seq <= self._highest.get(partition, 0) and known == hash(record)
+        own_partition = partition_of(record)
+        for partition, seq, known in reversed(self._latest):
+            if seq == record.seq and partition == own_partition:
+                return known == hash(record)
+        return record.seq <= self._highest.get(own_partition, 0)
 
     def marks_after(self, record: Record) -> dict[int, Mark]:
         """Returns the offsets that cover a record and all before it; none if it is not here."""
         marks = {}
         for run in self._runs:
-            is_here = run.first_seq <= record.seq < run.end.next_seq
+            is_here = run.first_seq <= record.seq < run.next_seq
             if is_here and run.partition == partition_of(record):
-                marks[run.partition] = Mark(record.seq + 1, run.end.purged_seq)
+                marks[run.partition] = Mark(record.seq + 1, run.purged_seq)
                 return marks
-            marks[run.partition] = run.end
+            marks[run.partition] = Mark(run.next_seq, run.purged_seq)
         return {}
 
     def drop_before(self, partition: int, next_seq: int) -> None:
         own = [run for run in self._runs if run.partition == partition]
         for run in own:
             run.first_seq = max(run.first_seq, next_seq)
-        self._runs = [run for run in self._runs if run.first_seq < run.end.next_seq]
+        self._runs = [run for run in self._runs if run.first_seq < run.next_seq]
 
     def clear(self) -> None:
         self._runs = []
+
+    def _extend_runs(self, partition: int, first_seq: int, last_seq: int, purged_seq: int) -> None:
+        last = self._runs[-1] if self._runs else None
+        if last and last.partition == partition and last.purged_seq == purged_seq:
+            last.next_seq = last_seq + 1
+        else:
+            self._runs.append(_Run(partition, first_seq, last_seq + 1, purged_seq))
+            if len(self._runs) > _RUNS_MAX:
+                self._thin_out()
+        if last_seq > self._highest.get(partition, 0):
+            self._highest[partition] = last_seq
 
     def _thin_out(self) -> None:
         """Keeps only each partition's last run of the older half. A later commit covers the rest."""

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from .._transport import Json, Transport
 from ..records import Record
 from .partitions import partition_name
-from .reader import PAGE_RECORDS, Reader, page_limit, wait_seconds
+from .reader import LOOP_RECORDS, PAGE_RECORDS, Reader, page_limit, wait_seconds
 from .source import TopicSource
 
 
@@ -19,9 +19,9 @@ class TopicReader(AsyncIterator[Record]):
         self._topic = topic
         self._start = start
         self._follows = follows
-        self._source = TopicSource(transport, topic, self._open_reader, follows=follows)
-        # The readers that the present loop over `read()` has yet to finish, once it has begun.
-        self._unfinished: deque[Reader] | None = None
+        self._source = TopicSource(transport, topic, self._new_reader, follows=follows)
+        # The buffer of the reader whose page a loop is handing out.
+        self._buffer: deque[Record] = deque()
         # `Transport.closes` when the present loop began.
         self._closes: int | None = None
 
@@ -31,12 +31,18 @@ class TopicReader(AsyncIterator[Record]):
         return any(reader.has_missed_tombstones for reader in self._source.readers)
 
     def __aiter__(self) -> TopicReader:
-        self._unfinished = None
+        for reader in self._source.readers:
+            reader.__aiter__()
+        if not self._follows:
+            self._source.turn = 0
         self._closes = self._transport.closes
         return self
 
     async def __anext__(self) -> Record:
-        return await (self._next_followed() if self._follows else self._next_until_end())
+        if not self._buffer:
+            partition = await (self._next_followed() if self._follows else self._next_until_end())
+            self._buffer = self._source.readers[partition]._buffer
+        return self._buffer.popleft()
 
     async def next_page(
         self, limit: int = PAGE_RECORDS, *, wait: float | None = None
@@ -47,48 +53,40 @@ class TopicReader(AsyncIterator[Record]):
         return [] if partition is None else self._source.readers[partition]._take(limit)
 
     async def _open(self) -> None:
-        await self._source.look()
-        if "last" in self._start:
+        await self._source.find_partitions()
+        is_relative = "last" in self._start
+        if is_relative:
             self._start = {}  # All records of a later partition will be new.
+        if is_relative or self._start:
+            await self._source.fix_starts()
 
-    async def _open_reader(self, partition: int, stream_id: int) -> Reader:
-        reader = Reader(
+    def _new_reader(self, partition: int, described: Json) -> Reader:
+        return Reader(
             self._transport,
             partition_name(self._topic, partition),
             dict(self._start),
             follows=self._follows,
-            stream_id=stream_id,
-            partition=partition,
+            stream_id=described["id"],
         )
-        if self._start:
-            await reader._open()
-        return reader
 
-    async def _next_followed(self) -> Record:
+    async def _next_followed(self) -> int:
         """A `close` ends a loop also if it came while the program handled a record."""
         closes, self._closes = self._closes, None
         if closes is not None:
             self._transport.raise_if_closed(closes)
-        partition = await self._source.ready(PAGE_RECORDS, math.inf)
+        partition = await self._source.ready(LOOP_RECORDS, math.inf)
         assert partition is not None, "a wait without an end finds records"
         self._closes = closes
-        return self._source.readers[partition]._buffer.popleft()
+        return partition
 
-    async def _next_until_end(self) -> Record:
-        if self._unfinished is None:
-            await self._source.look()
-            await self._source.begin(PAGE_RECORDS)
-            self._unfinished = deque(reader.__aiter__() for reader in self._source.readers)
-        unfinished = self._unfinished
-        while unfinished:
-            reader = unfinished[0]
-            try:
-                record = await reader.__anext__()
-            except StopAsyncIteration:
-                if unfinished and unfinished[0] is reader:  # Otherwise another task was faster.
-                    unfinished.popleft()
-                continue
-            if not reader._buffer:
-                unfinished.rotate(-1)  # Retention must not overtake the other partitions.
-            return record
-        raise StopAsyncIteration
+    async def _next_until_end(self) -> int:
+        source = self._source
+        await source.begin(LOOP_RECORDS)
+        while (partition := source.next_filled()) is None:
+            unfinished = [it for it in source.in_turn() if source.readers[it]._is_unfinished()]
+            if not unfinished:
+                raise StopAsyncIteration
+            postponed = await source.fetch(unfinished, LOOP_RECORDS, 0)
+            for answered in set(unfinished) - postponed:
+                source.readers[answered]._note_end_of_loop()
+        return partition
