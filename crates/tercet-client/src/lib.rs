@@ -52,7 +52,7 @@ pub use session::{NumberedRequest, Sessions};
 pub use status::{code_of, from_detail, from_status, to_detail, to_status};
 pub use streams::{
     AtomicRequest, Consumer, ConsumerOffset, DEFAULT_STREAM, ListOptions, Position, ReadOptions,
-    Reader, Start, StreamHandle, StreamSettings,
+    Reader, Start, StreamHandle, StreamSettings, TopicOffsets, TopicReader, TopicRecord,
 };
 pub use submitter::{Submission, Submitter, SubmitterOptions};
 

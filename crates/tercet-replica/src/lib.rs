@@ -25,6 +25,7 @@ mod config;
 mod content;
 mod dedup;
 mod error;
+mod escape;
 mod forming;
 mod generations;
 mod health;
@@ -54,6 +55,7 @@ pub use compat::{migrated_entry, request_id_of_key};
 pub use config::ReplicaConfig;
 pub use content::{LoggedContent, LoggedEntry, MemberChange, check_known, meta_of};
 pub use error::{Fatal, OpenError, WAS_REMOVED};
+pub use escape::{escape_line, escape_value, unescape_value};
 pub use forming::{Consent, FormMessage, Formation, Standing, UnconfirmedGenesis};
 pub use health::SlowDisk;
 pub use identity::{
@@ -84,5 +86,5 @@ pub use restore::{
 };
 pub use revocations::Revoked;
 pub use roster::Roster;
-pub use values::{escape_line, escape_value, lines_from, unescape_value};
+pub use values::lines_from;
 pub use version::{Upgrade, UpgradeError, VERSION_FIRST, VERSION_MAX, VERSION_MIN, Versions};

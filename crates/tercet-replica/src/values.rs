@@ -10,9 +10,7 @@
 //! follows the applied index. After a start the position is 0 again. The lines that are already in
 //! the file are then compared with the log instead of being written.
 //!
-//! Escapes keep each record on one line and preserve all bytes. Printable UTF-8 is written as it
-//! is. A backslash is `\\`, a newline `\n`, a carriage return `\r`, and a tab `\t`. Any other
-//! control character, and anything that is not UTF-8, is written byte by byte as `\xHH`.
+//! `escape.rs` keeps each value on one line.
 
 use std::io;
 
@@ -20,6 +18,7 @@ use tercet_streams::RecordsError;
 use tercet_streams::format::values_of;
 use tercet_wal::{Disk, DiskFile, Entry};
 
+use crate::escape::{escape_value, unescape_value};
 use crate::log_head::LogHead;
 
 pub(crate) const FILE: &str = "values.log";
@@ -81,78 +80,6 @@ pub fn lines_from(file: &[u8], seq: u64) -> Option<&[u8]> {
     let lines = file[start..].split_inclusive(|byte| *byte == b'\n');
     let trimmed: usize = lines.take(skipped).map(<[u8]>::len).sum();
     Some(&file[start + trimmed..])
-}
-
-/// Appends the escaped `value` to `out`.
-pub fn escape_value(value: &[u8], out: &mut Vec<u8>) {
-    // Nearly every value is plain. This check has no early exit, so it can test many bytes at a
-    // time.
-    let is_plain = |byte: &u8| (b' '..=b'~').contains(byte) && *byte != b'\\';
-    if value.iter().fold(true, |all, byte| all & is_plain(byte)) {
-        out.extend_from_slice(value);
-        return;
-    }
-    for chunk in value.utf8_chunks() {
-        let mut rest = chunk.valid();
-        // Copy the text up to the next character that needs an escape.
-        while let Some(at) = rest.find(|c: char| c == '\\' || c.is_control()) {
-            out.extend_from_slice(&rest.as_bytes()[..at]);
-            let length = rest[at..].chars().next().map_or(0, char::len_utf8);
-            match &rest[at..at + length] {
-                "\\" => out.extend_from_slice(b"\\\\"),
-                "\n" => out.extend_from_slice(b"\\n"),
-                "\r" => out.extend_from_slice(b"\\r"),
-                "\t" => out.extend_from_slice(b"\\t"),
-                control => escape_bytes(control.as_bytes(), out),
-            }
-            rest = &rest[at + length..];
-        }
-        out.extend_from_slice(rest.as_bytes());
-        escape_bytes(chunk.invalid(), out);
-    }
-}
-
-/// Does the same as [`escape_value`] for a value that begins its line. It escapes a leading U+FEFF,
-/// too, which a reader would take for a byte order mark.
-pub fn escape_line(value: &[u8], out: &mut Vec<u8>) {
-    let (mark, rest) = value.split_at(if value.starts_with(b"\xef\xbb\xbf") { 3 } else { 0 });
-    escape_bytes(mark, out);
-    escape_value(rest, out);
-}
-
-fn escape_bytes(bytes: &[u8], out: &mut Vec<u8>) {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    for byte in bytes {
-        out.extend_from_slice(b"\\x");
-        out.push(DIGITS[usize::from(byte >> 4)]);
-        out.push(DIGITS[usize::from(byte & 15)]);
-    }
-}
-
-/// Returns the value of an escaped text, or `None` if the text has an invalid escape.
-pub fn unescape_value(text: &[u8]) -> Option<Vec<u8>> {
-    let mut out = Vec::with_capacity(text.len());
-    let mut rest = text.iter();
-    while let Some(byte) = rest.next() {
-        if *byte != b'\\' {
-            out.push(*byte);
-            continue;
-        }
-        out.push(match rest.next()? {
-            b'\\' => b'\\',
-            b'n' => b'\n',
-            b'r' => b'\r',
-            b't' => b'\t',
-            b'x' => {
-                let digit = |c: &u8| char::from(*c).to_digit(16);
-                let high = digit(rest.next()?)?;
-                let low = digit(rest.next()?)?;
-                u8::try_from(high * 16 + low).ok()?
-            }
-            _ => return None,
-        });
-    }
-    Some(out)
 }
 
 /// Returns whether this is a line as the node writes it, with its newline.
@@ -585,31 +512,9 @@ pub(crate) fn fill<F: DiskFile>(
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
     use tercet_wal::{CrashSurvival, MemDisk};
 
     use super::*;
-
-    fn escaped(value: &[u8]) -> String {
-        let mut out = Vec::new();
-        escape_value(value, &mut out);
-        String::from_utf8(out).unwrap()
-    }
-
-    #[test]
-    fn what_can_be_read_stands_as_it_is() {
-        assert_eq!(escaped(b"44"), "44");
-        assert_eq!(escaped("Grüße, 世界 🙂".as_bytes()), "Grüße, 世界 🙂");
-        assert_eq!(escaped(b""), "");
-    }
-
-    #[test]
-    fn what_would_break_a_line_or_hide_is_escaped() {
-        assert_eq!(escaped(b"a\nb\r\tc\\d"), r"a\nb\r\tc\\d");
-        assert_eq!(escaped(b"\0\x1b[31m\x7f"), r"\x00\x1b[31m\x7f");
-        assert_eq!(escaped("\u{85}".as_bytes()), r"\xc2\x85");
-        assert_eq!(escaped(b"\xff\xfea"), r"\xff\xfea");
-    }
 
     #[test]
     fn lines_that_were_cut_do_not_come_back_after_a_power_failure() {
@@ -620,52 +525,5 @@ mod tests {
         disk.sync_dir("").unwrap();
         ValuesFile::open(&mut disk, 1, LogStart::plain(1, 1)).unwrap().cut_unconfirmed().unwrap();
         assert_eq!(disk.after_crash(CrashSurvival::None).contents(FILE), Some(Vec::new()));
-    }
-
-    /// Escapes a value in the simplest way: one character after the other.
-    fn escaped_dumbly(value: &[u8]) -> String {
-        let mut out = String::new();
-        let mut at = 0;
-        while at < value.len() {
-            let valid = (1..=4).find_map(|n| std::str::from_utf8(value.get(at..at + n)?).ok());
-            let bytes = valid.map_or(&value[at..=at], str::as_bytes);
-            match valid {
-                Some("\\") => out.push_str(r"\\"),
-                Some("\n") => out.push_str(r"\n"),
-                Some("\r") => out.push_str(r"\r"),
-                Some("\t") => out.push_str(r"\t"),
-                Some(text) if !text.chars().any(char::is_control) => out.push_str(text),
-                Some(_) | None => {
-                    let hex = bytes.iter().map(|byte| format!(r"\x{byte:02x}"));
-                    out.extend(hex);
-                }
-            }
-            at += bytes.len();
-        }
-        out
-    }
-
-    proptest! {
-        #[test]
-        fn the_same_as_the_dumb_way(
-            value in proptest::collection::vec(prop_oneof![any::<u8>(), 0..32_u8, 0xc0..0xf8_u8, 0x80..0xa0_u8], 0..60),
-            text in ".{0,20}",
-        ) {
-            prop_assert_eq!(escaped(&value), escaped_dumbly(&value));
-            prop_assert_eq!(escaped(text.as_bytes()), escaped_dumbly(text.as_bytes()));
-        }
-
-        #[test]
-        fn any_value_comes_back_and_is_one_line(value in proptest::collection::vec(any::<u8>(), 0..200)) {
-            let mut out = Vec::new();
-            escape_value(&value, &mut out);
-            prop_assert!(std::str::from_utf8(&out).is_ok_and(|text| !text.chars().any(char::is_control)));
-            prop_assert_eq!(unescape_value(&out), Some(value));
-        }
-
-        #[test]
-        fn any_text_is_unescaped_without_panic(text in proptest::collection::vec(any::<u8>(), 0..100)) {
-            let _ = unescape_value(&text);
-        }
     }
 }

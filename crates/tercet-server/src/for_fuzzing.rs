@@ -190,12 +190,10 @@ pub(crate) fn answer(command: DriverCommand) {
         DriverCommand::FirstSince { reply, .. } => drop(reply.send(Ok(1))),
         DriverCommand::Barrier { reply } => drop(reply.send(Ok(()))),
         DriverCommand::Read { range, reply, .. } => {
-            let value = |seq| match seq {
-                1 => Bytes::from_static(b"44"),
-                2 => Bytes::from_static(b"\xff\0"),
-                _ => Bytes::from_static("ä\n<&>]]>\u{1}".as_bytes()),
-            };
-            reply.send(Ok(Page::of_stand_in(&range, NEXT_SEQ, value)));
+            reply.send(Ok(stand_in_page(&range)));
+        }
+        DriverCommand::ReadMany { ranges, reply, .. } => {
+            reply.send_all(ranges.iter().map(stand_in_page).map(Ok).collect());
         }
         DriverCommand::View { reply, .. } => {
             let _ = reply.send(Ok(CatalogView::of_stand_in(NEXT_SEQ, Some(stand_in_stream()))));
@@ -215,7 +213,6 @@ pub(crate) fn answer(command: DriverCommand) {
         | DriverCommand::Suspect { .. }
         | DriverCommand::Watch { .. }
         | DriverCommand::Topology { .. }
-        | DriverCommand::ReadMany { .. }
         | DriverCommand::Partitions { .. } => {}
         DriverCommand::Transfer { to, reply, .. } => drop(reply.send(Ok(to.unwrap_or(2)))),
     }
@@ -238,6 +235,15 @@ fn stand_in_stream() -> StreamInfo {
         consumers: vec![("c".parse().expect("it is a name"), position)],
         compaction: None,
     }
+}
+
+fn stand_in_page(range: &crate::command::Range) -> Page {
+    let value = |seq| match seq {
+        1 => Bytes::from_static(b"44"),
+        2 => Bytes::from_static(b"\xff\0"),
+        _ => Bytes::from_static("ä\n<&>]]>\u{1}".as_bytes()),
+    };
+    Page::of_stand_in(range, NEXT_SEQ, value)
 }
 
 /// Returns the status of the stand-in: it leads, and has one peer.

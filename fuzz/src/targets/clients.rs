@@ -132,6 +132,10 @@ fn request_seeds() -> Vec<Vec<u8>> {
         "PUT /v1/streams/a.b/consumers/c?next_seq=2&expect_seq=0&note=%C3%A4\n\n",
         "DELETE /v1/streams/a.b/consumers/c\n\n",
         concat!(
+            "POST /v1/topics/default/read?limit=2\naccept: application/vnd.tercet.columns\n\n",
+            r#"{"partitions":[{"partition":0,"from":1,"stream_id":0,"purged_seq":0}]}"#,
+        ),
+        concat!(
             "POST /v1/append?wait=all\ncontent-type: application/json\n\n",
             r#"{"appends":[{"stream":"a","expect_next":4,"records":[{"json":{"a":[1]},"time_ms":5},"#,
             r#"{"value":{"base64":"/w=="},"key":"k","headers":[{"name":"h","value":null}]}]}],"#,
@@ -184,6 +188,7 @@ fn request_seeds() -> Vec<Vec<u8>> {
     seeds.push(grpc("tercet.v1.Streams/Append", "", append));
     seeds.push(grpc("tercet.v1.Streams/AppendMany", "", append));
     seeds.push(grpc("tercet.v1.Streams/ReadRecords", "", b"\x0a\x01a\x20\x02\x38\x01"));
+    seeds.push(grpc("tercet.v1.Streams/ReadTopic", "", b"\x0a\x07default\x12\x02\x10\x01\x18\x02"));
     seeds.push(grpc("tercet.v1.Streams/ListStreams", "", b"\x0a\x01a\x18\x01"));
     seeds.push(grpc("tercet.v1.Streams/GetStream", "", b"\x0a\x01a"));
     seeds.push(grpc("tercet.v1.Streams/ChangeStream", "", b"\x0a\x01a\x12\x02\x18\x05"));

@@ -469,6 +469,74 @@ pub struct ReadRecordsResponse {
     #[prost(uint64, tag = "8")]
     pub aborted_seq: u64,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadTopicRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// The partitions to read, each at most once. Earlier ones are preferred, so list first those that have
+    /// waited longest. If one of them fails, the request fails, and the error names its stream.
+    #[prost(message, repeated, tag = "2")]
+    pub partitions: ::prost::alloc::vec::Vec<PartitionStart>,
+    /// The maximum number of records of each partition; 1000 if it is absent. With 0, the pages only tell where
+    /// the reads begin.
+    #[prost(uint64, optional, tag = "3")]
+    pub limit: ::core::option::Option<u64>,
+    /// About the maximum number of bytes of each partition. 0 means that of the whole answer, which is 4 MiB.
+    #[prost(uint64, tag = "4")]
+    pub max_bytes: u64,
+    /// If set, the client follows the topic: the node waits so long for a record, and at most a minute. Otherwise
+    /// a linearizable read with nothing else to return waits for the open transactions that hide records.
+    #[prost(uint32, optional, tag = "5")]
+    pub wait_ms: ::core::option::Option<u32>,
+    #[prost(enumeration = "Consistency", tag = "6")]
+    pub consistency: i32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PartitionStart {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    #[prost(uint64, optional, tag = "5")]
+    pub stream_id: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "6")]
+    pub purged_seq: ::core::option::Option<u64>,
+    /// This and the other fields are those of `ReadRecordsRequest`.
+    #[prost(oneof = "partition_start::Start", tags = "2, 3, 4")]
+    pub start: ::core::option::Option<partition_start::Start>,
+}
+/// Nested message and enum types in `PartitionStart`.
+pub mod partition_start {
+    /// This and the other fields are those of `ReadRecordsRequest`.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Start {
+        #[prost(uint64, tag = "2")]
+        FromSeq(u64),
+        #[prost(uint64, tag = "3")]
+        SinceMs(u64),
+        #[prost(uint64, tag = "4")]
+        Last(u64),
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadTopicResponse {
+    /// A partition that is neither here nor in `postponed` has no record from its `from_seq` on.
+    #[prost(message, repeated, tag = "1")]
+    pub pages: ::prost::alloc::vec::Vec<PartitionPage>,
+    /// The partitions that were not read this time. Ask for them again.
+    #[prost(uint32, repeated, tag = "2")]
+    pub postponed: ::prost::alloc::vec::Vec<u32>,
+    /// The number of partitions that the topic has now.
+    #[prost(uint32, tag = "3")]
+    pub partition_count: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PartitionPage {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// It may be empty before the end, if other pages took the room. In a linearizable read without `wait_ms`,
+    /// its `next_seq` also counts the records behind an open transaction.
+    #[prost(message, optional, tag = "2")]
+    pub page: ::core::option::Option<ReadRecordsResponse>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListStreamsRequest {
     /// Lists only names that begin with this.
@@ -2983,6 +3051,31 @@ pub mod streams_client {
             req.extensions_mut()
                 .insert(GrpcMethod::new("tercet.v1.Streams", "ReadRecords"));
             self.inner.server_streaming(req, path, codec).await
+        }
+        /// Reads the next page of many partitions of a topic at once. Any node can answer the next request.
+        pub async fn read_topic(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadTopicRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadTopicResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tercet.v1.Streams/ReadTopic",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tercet.v1.Streams", "ReadTopic"));
+            self.inner.unary(req, path, codec).await
         }
         /// Lists the streams that the client may read, by name.
         pub async fn list_streams(

@@ -52,13 +52,13 @@ pub struct Consumer {
 /// The stored offset of a consumer, for a program that reads by itself. Most use a [`Consumer`].
 #[derive(Debug)]
 pub struct ConsumerOffset {
-    stream: StreamHandle,
-    name: String,
+    pub(super) stream: StreamHandle,
+    pub(super) name: String,
     stored: Option<u64>,
     /// The tombstones before this number were gone when the consumer began, so it does not miss them.
-    purged_seq: Option<u64>,
+    pub(super) purged_seq: Option<u64>,
     /// The offset of a store that may have taken effect without an answer.
-    in_doubt: Option<u64>,
+    pub(super) in_doubt: Option<u64>,
 }
 
 impl StreamHandle {
@@ -284,10 +284,7 @@ impl ConsumerOffset {
         }
         // The call may be cancelled with its request in flight.
         let earlier = self.in_doubt.replace(next_seq);
-        let mut position = Position::at(&self.name, next_seq).expecting(self.stored);
-        if let Some(purged_seq) = self.purged_seq {
-            position = position.with_purged_seq(purged_seq);
-        }
+        let position = self.position_at(next_seq);
         if let Err(error) = request.position(&self.stream, position).send().await {
             let is_own = earlier == Some(next_seq) && self.is_moved(&error);
             if !(is_own && error.next_seq == earlier) {
@@ -296,8 +293,29 @@ impl ConsumerOffset {
                 return Err(error);
             }
         }
-        (self.stored, self.in_doubt) = (Some(next_seq), None);
+        self.note_stored(next_seq);
         Ok(())
+    }
+
+    /// Repeats a store that may have taken effect without an answer, so that the stored offset is known.
+    pub(super) async fn settle(&mut self) -> Result<(), ApiError> {
+        let Some(next_seq) = self.in_doubt else { return Ok(()) };
+        // Boxed, because a topic has many offsets, and few are in doubt.
+        Box::pin(self.store(next_seq)).await
+    }
+
+    /// Returns the change that moves this offset, unless another process has done so.
+    pub(super) fn position_at(&self, next_seq: u64) -> Position {
+        let position = Position::at(&self.name, next_seq).expecting(self.stored);
+        match self.purged_seq {
+            Some(purged_seq) => position.with_purged_seq(purged_seq),
+            None => position,
+        }
+    }
+
+    pub(super) const fn note_stored(&mut self, next_seq: u64) {
+        self.stored = Some(next_seq);
+        self.in_doubt = None;
     }
 
     /// Returns whether the condition on this offset has failed, and not one on another part of the request.

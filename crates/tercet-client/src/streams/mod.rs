@@ -1,11 +1,13 @@
 //! Named streams: the calls of the service `Streams`. `atomic` builds the requests that append, trim
-//! and store positions, and `reader` reads across failures of nodes. `consumer` joins the two, and `groups`
-//! has the service `Groups`.
+//! and store positions, and `reader` reads across failures of nodes. `consumer` joins the two.
+//! `topic_reader` and `topic_offsets` do the same for all partitions of a topic, and `groups` has the service `Groups`.
 
 mod atomic;
 mod consumer;
 mod groups;
 mod reader;
+mod topic_offsets;
+mod topic_reader;
 mod whole_topics;
 
 use std::sync::Arc;
@@ -16,6 +18,8 @@ use tonic::{Request, Response, Status};
 pub use atomic::{AtomicRequest, Position};
 pub use consumer::{Consumer, ConsumerOffset};
 pub use reader::{ReadOptions, Reader, Start};
+pub use topic_offsets::TopicOffsets;
+pub use topic_reader::{TopicReader, TopicRecord};
 
 use crate::client::{Client, Node, SubmitOptions, Submitted};
 use crate::connection::streams_client;

@@ -420,13 +420,12 @@ impl Reader {
         let count = records.len();
         records.retain(|record| record.seq < self.end_seq);
         records.truncate(usize::try_from(self.left).unwrap_or(usize::MAX));
-        let goes_on = |from: u64, to: u64| from == to || from < to && to <= holes_seq;
-        let next =
-            |next, record: &v1::StreamRecord| goes_on(next, record.seq).then(|| record.seq + 1);
-        let Some(next_seq) = records.iter().try_fold(self.resume_seq, next) else {
-            self.call = None;
-            let why = format!("the node's records do not go on with {}", self.resume_seq);
-            return Err(ApiError::new(Reason::Internal, why).with_outcome(Outcome::NotAppended));
+        let next_seq = match seq_after(self.resume_seq, &records, holes_seq) {
+            Ok(next_seq) => next_seq,
+            Err(error) => {
+                self.call = None;
+                return Err(error);
+            }
         };
         if !records.is_empty() {
             self.breaks = 0;
@@ -443,6 +442,25 @@ impl Reader {
         }
         Ok(())
     }
+}
+
+/// Returns the number after these records. It fails unless they go on at `from_seq`, and have holes only
+/// before `holes_seq`.
+pub(super) fn seq_after(
+    from_seq: u64,
+    records: &[v1::StreamRecord],
+    holes_seq: u64,
+) -> Result<u64, ApiError> {
+    let mut next_seq = from_seq;
+    for record in records {
+        let is_after_hole = next_seq < record.seq && record.seq <= holes_seq;
+        if record.seq != next_seq && !is_after_hole {
+            let why = format!("the node's records do not go on with {from_seq}");
+            return Err(ApiError::new(Reason::Internal, why).with_outcome(Outcome::NotAppended));
+        }
+        next_seq = record.seq + 1;
+    }
+    Ok(next_seq)
 }
 
 impl Repeatable for v1::ReadRecordsRequest {

@@ -40,8 +40,8 @@ pub(crate) use self::errors::{
 pub(crate) use self::limits::{memory_of_operations, memory_of_values};
 pub(crate) use self::listing::{ListOrder, Listing};
 pub(crate) use self::read::{
-    EntriesPage, LIST_BYTES, Page, Pages, PartitionsQuery, PartitionsReply, Query, Range,
-    ReadAnswer, ReadReply, ReadSource, StreamBounds, TopicBounds, TopicKey, TopicQuery,
+    EntriesPage, LIST_BYTES, Page, Pages, PartitionsQuery, PartitionsReply, Query, RANGES_MAX,
+    Range, ReadAnswer, ReadReply, ReadSource, StreamBounds, TopicBounds, TopicKey, TopicQuery,
     described_memory, listed_bytes,
 };
 pub(crate) use self::state::Condition;

@@ -65,6 +65,26 @@ pub(crate) struct Range {
     pub(crate) isolation: Isolation,
 }
 
+impl Range {
+    /// Returns the range of committed records that are decoded.
+    pub(crate) const fn new(source: ReadSource, start: Start, limit: u64, bytes_max: u64) -> Self {
+        Self {
+            source,
+            is_for_topic: false,
+            start,
+            limit,
+            bytes_max,
+            up_to_damage: false,
+            undecoded: Undecoded::Nothing,
+            encoder: None,
+            isolation: Isolation::Committed,
+        }
+    }
+}
+
+/// The most ranges of one read. The driver handles them in one piece.
+pub(crate) const RANGES_MAX: usize = 256;
+
 /// A [`RecordPage`] with its memory.
 #[derive(Debug)]
 pub(crate) struct Page {

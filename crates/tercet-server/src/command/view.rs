@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 
 use tercet_client::{ApiError, v1};
 use tercet_streams::{
-    Catalog, Name, PARTITIONS_MAX, Retention, StreamError, StreamInfo, StreamRefusal,
+    Catalog, Ends, Name, PARTITIONS_MAX, Retention, StreamError, StreamInfo, StreamRefusal,
 };
 use tokio::sync::oneshot;
 
@@ -56,6 +56,20 @@ impl CatalogView {
     pub(crate) fn stream(&self, name: &Name) -> Option<StreamInfo> {
         self.catalog.id_of(name.as_str())?;
         self.streams(name.as_str()).next()
+    }
+
+    /// Returns the ends of the stream with an id.
+    pub(crate) fn ends(&self, id: u64) -> Option<Ends> {
+        match &self.plain {
+            Some(plain) if plain.id == id => Some(Ends::new(plain.first_seq..plain.next_seq, None)),
+            Some(_) | None => self.catalog.ends(id),
+        }
+    }
+
+    /// Returns the error for a stream that the view lacks.
+    pub(crate) fn missing(&self, name: &Name) -> ApiError {
+        let missing = StreamError { stream: name.clone(), why: StreamRefusal::NotFound };
+        self.lacks_streams.clone().unwrap_or_else(|| stream_error(&missing))
     }
 
     fn further_partitions(&self, topic: &Name) -> Vec<StreamInfo> {
@@ -119,11 +133,7 @@ impl CatalogView {
         if target.is_topic(None) {
             require_one_partition(&self.catalog, name)?;
         }
-        if let Some(stream) = self.stream(name) {
-            return Ok(stream);
-        }
-        let missing = StreamError { stream: name.clone(), why: StreamRefusal::NotFound };
-        Err(self.lacks_streams.clone().unwrap_or_else(|| stream_error(&missing)))
+        self.stream(name).ok_or_else(|| self.missing(name))
     }
 
     /// Answers a [`Query::List`].

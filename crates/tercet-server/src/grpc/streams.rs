@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use axum::Router;
+use futures_util::stream;
 use tercet_client::v1::append_many_response::Result as Answer;
 use tercet_client::v1::read_records_request::Start as WantedStart;
 use tercet_client::{ApiError, to_detail, v1};
@@ -14,8 +15,10 @@ use super::pipeline::{PipelinedSubmit, pipeline, request_of, take_key};
 use crate::command::steps::{header_message, operations_of_change};
 use crate::command::{Page, ReadSource, Reserved, Submission, Target, memory_of_operations, units};
 use crate::config::Limits;
+use crate::net::response::holding;
 use crate::security::Right;
 use crate::service::queues::acknowledgements;
+use crate::service::read::topic::{PartitionPage, TopicPages, TopicRead, check_request_bytes};
 use crate::service::write::intake::{is_linearizable, known};
 use crate::service::write::operations::operations_of;
 use crate::service::{Context, Cursor, Mode, PageFormat};
@@ -46,6 +49,7 @@ pub(super) fn routes(context: &Context) -> Router {
         .route("/tercet.v1.Streams/ChangeStream", method(context, change_stream))
         .route("/tercet.v1.Streams/AppendMany", method(context, append_many))
         .route("/tercet.v1.Streams/ReadRecords", method(context, read_records))
+        .route("/tercet.v1.Streams/ReadTopic", method(context, read_topic))
         .route("/tercet.v1.Streams/ListStreams", method(context, list_streams))
         .route("/tercet.v1.Streams/GetStream", method(context, get_stream))
 }
@@ -104,6 +108,29 @@ async fn read_records(mut call: GrpcCall) -> CallResult {
         .with_holes(request.with_holes, "read it with a newer client, or send with_holes");
     let (first, rest) = cursor.into_pages(&call.context, mode, request.follow, format).await?;
     pages(Some((format.encode)(first)), rest)
+}
+
+/// Returns the most memory that an encoded `ReadTopicRequest` takes when it is decoded.
+fn weigh_starts(_: &Limits, request: &[u8]) -> Result<usize, ApiError> {
+    check_request_bytes(request.len())?;
+    // An empty start has two bytes.
+    Ok(request.len() / 2 * size_of::<v1::PartitionStart>())
+}
+
+async fn read_topic(mut call: GrpcCall) -> CallResult {
+    let Reserved(request, _) = call.reserved::<v1::ReadTopicRequest>(weigh_starts).await?;
+    let read = TopicRead::of(request, call.deadline())?;
+    let encode = |answer: TopicPages| {
+        let mut pages = Vec::new();
+        for PartitionPage { partition, page, end_seq } in answer.pages {
+            let page = v1::ReadRecordsResponse { next_seq: end_seq, ..message_of(page) };
+            pages.push(v1::PartitionPage { partition, page: Some(page) });
+        }
+        let TopicPages { postponed, partition_count, .. } = answer;
+        framed(&v1::ReadTopicResponse { pages, postponed, partition_count })
+    };
+    let Reserved(message, taken) = call.context.read_topic(&read, encode).await?;
+    Ok(holding(pages(Some(message), stream::empty())?, taken))
 }
 
 async fn list_streams(mut call: GrpcCall) -> CallResult {

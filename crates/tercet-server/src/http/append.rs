@@ -1,6 +1,7 @@
 //! The atomic request as JSON, and an acknowledgement alone. A field that is unknown, repeated or
 //! of another type is an error. The comments and types are the source of `openapi.json`.
 
+use std::borrow::Cow;
 use std::time::{Duration, Instant};
 
 use axum::Json;
@@ -16,7 +17,7 @@ use tercet_client::v1::stream_trim::What;
 use tercet_client::{ApiError, v1};
 use tercet_streams::{ClientName, Header, NewRecord as Record, Operation};
 
-use super::format::as_utf8;
+use super::format::{as_utf8, require_json};
 use super::json;
 use super::params::{self, Params};
 use super::path::Named;
@@ -24,8 +25,8 @@ use super::records::{Wait, submission_of};
 use crate::command::steps::{Append, name_of};
 use crate::command::{invalid, units};
 use crate::net::Problem;
-use crate::net::body::{unsupported, whole_body};
-use crate::net::headers::{self, ContentType};
+use crate::net::body::whole_body;
+use crate::net::headers;
 use crate::service::Context;
 use crate::service::queues::acknowledgements;
 use crate::service::write::operations::operations_of;
@@ -244,8 +245,9 @@ impl<'de> Deserialize<'de> for Blob {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
-        struct Encoded {
-            base64: String,
+        struct Encoded<'a> {
+            #[serde(borrow)]
+            base64: Cow<'a, str>,
         }
         struct Either;
         impl<'de> Visitor<'de> for Either {
@@ -262,7 +264,7 @@ impl<'de> Deserialize<'de> for Blob {
             fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Blob, A::Error> {
                 let Encoded { base64 } = Encoded::deserialize(MapAccessDeserializer::new(map))?;
                 let broken = |error| A::Error::custom(format!("the base64 is broken: {error}"));
-                Ok(Blob(BASE64_STANDARD.decode(base64).map_err(broken)?.into()))
+                Ok(Blob(BASE64_STANDARD.decode(&*base64).map_err(broken)?.into()))
             }
         }
         from.deserialize_any(Either)
@@ -290,7 +292,9 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
     }
 }
 
-fn objects<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Vec<T>, D::Error> {
+pub(super) fn objects<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    from: D,
+) -> Result<Vec<T>, D::Error> {
     Ok(Vec::deserialize(from)?.into_iter().map(|Object(item)| item).collect())
 }
 
@@ -349,7 +353,11 @@ fn records<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Record>, D::Error> 
     Ok(Vec::deserialize(from)?.into_iter().map(|Checked(record)| record).collect())
 }
 
-fn object_in<'de, T: Deserialize<'de>>(body: &'de [u8]) -> Result<T, ApiError> {
+pub(super) fn object_in<'de, T: Deserialize<'de>>(body: &'de [u8]) -> Result<T, ApiError> {
+    if let Ok(Object(object)) = serde_json::from_slice(body) {
+        return Ok(object);
+    }
+    // To track the path of each field is slow, so only a body with an error is read in that way.
     let mut from = serde_json::Deserializer::from_slice(body);
     let bad = |why: String| {
         // The message may quote a long part of the body.
@@ -440,11 +448,7 @@ async fn carry_out(
     parse: &Parse<'_>,
 ) -> Result<Json<v1::AppendResponse>, Problem> {
     let (body, taken) = whole_body(context, &headers, body, params.timeout).await?;
-    let ContentType { essence, .. } = ContentType::of(&headers)?;
-    // curl calls everything a form.
-    if !matches!(essence.as_str(), "application/json" | "application/x-www-form-urlencoded" | "") {
-        return Err(unsupported(format!("this request takes application/json, and not {essence}")));
-    }
+    require_json(&headers)?;
     headers::absent(&headers, "Expect-Next")?;
     let begun = Instant::now();
     let operations = parse(&as_utf8(&body)?)?;

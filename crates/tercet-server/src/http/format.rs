@@ -106,6 +106,16 @@ impl BodyFormat {
     }
 }
 
+/// Refuses a body that its sender says is not JSON.
+pub(super) fn require_json(headers: &HeaderMap) -> Result<(), Problem> {
+    let ContentType { essence, .. } = ContentType::of(headers)?;
+    // curl calls everything a form.
+    if matches!(essence.as_str(), "application/json" | "application/x-www-form-urlencoded" | "") {
+        return Ok(());
+    }
+    Err(unsupported(format!("this request takes application/json, and not {essence}")))
+}
+
 /// Returns text in UTF-8, without a byte order mark.
 pub(super) fn as_utf8(body: &Bytes) -> Result<Bytes, Problem> {
     match tercet_text::decode(body) {

@@ -63,6 +63,28 @@ pub(crate) struct StreamPage<'a> {
     aborted_seq: Option<u64>,
 }
 
+impl<'a> StreamPage<'a> {
+    /// Returns a page of a stream that ends at `end_seq` for its reader.
+    pub(super) fn of(page: &'a Page, end_seq: u64) -> Self {
+        let records = page.records.iter().map(StreamRecordJson::of).collect();
+        Self { records, ..Self::without_records(page, end_seq) }
+    }
+
+    pub(super) fn without_records(page: &Page, end_seq: u64) -> Self {
+        Self {
+            next_seq: page.resume_seq,
+            records: Vec::new(),
+            stream_id: page.stream_id,
+            first_seq: page.ends.first_seq(),
+            end_seq,
+            // A stream without such holes has 0 or 1 here, and 0 in the next two.
+            aborted_seq: Some(page.aborted_seq).filter(|seq| *seq > 1),
+            compacted_seq: Some(page.compacted_seq).filter(|seq| *seq > 0),
+            purged_seq: Some(page.purged_seq).filter(|seq| *seq > 0),
+        }
+    }
+}
+
 /// A record of a stream.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema), schema(as = StreamRecord))]
@@ -231,17 +253,7 @@ pub(crate) fn page_to_json(page: &Page, fields: Fields, end_seq: u64) -> String 
         Fields::Values => {
             to_json(&RecordPageJson { next_seq, records: records.map(RecordJson::of).collect() })
         }
-        Fields::All => to_json(&StreamPage {
-            next_seq,
-            records: records.map(StreamRecordJson::of).collect(),
-            stream_id: page.stream_id,
-            first_seq: page.ends.first_seq(),
-            end_seq,
-            // A stream without such holes has 0 or 1 here, and 0 in the next two.
-            aborted_seq: Some(page.aborted_seq).filter(|seq| *seq > 1),
-            compacted_seq: Some(page.compacted_seq).filter(|seq| *seq > 0),
-            purged_seq: Some(page.purged_seq).filter(|seq| *seq > 0),
-        }),
+        Fields::All => to_json(&StreamPage::of(page, end_seq)),
     }
 }
 

@@ -6,6 +6,7 @@
 
 pub(crate) mod append;
 pub(crate) mod cluster;
+mod columns;
 pub(crate) mod diagnostics;
 mod event_id;
 pub(crate) mod events;
@@ -23,6 +24,7 @@ mod stream_metrics;
 pub(crate) mod streams;
 #[cfg(test)]
 mod tests;
+pub(crate) mod topic_pages;
 pub(crate) mod topics;
 pub(crate) mod trim;
 pub(crate) mod web_ui;

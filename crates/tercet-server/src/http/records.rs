@@ -14,10 +14,11 @@ use tercet_client::{ApiError, v1};
 use tercet_replica::{RequestName, Submitted};
 use tercet_streams::{Action, Name, NewRecord, Operation, Placed, Start};
 
+use super::columns;
 use super::event_id::EventId;
 use super::events;
 use super::format::BodyFormat;
-use super::json::{self, Fields};
+use super::json::{self, Fields, StreamPage};
 use super::params::{self, NoBody, NoParams, OfStream, RecordParams, StreamInPath};
 use crate::command::forward::response_of;
 use crate::command::{NodeProgress, Page, ReadSource, Submission, invalid, of_stream};
@@ -236,8 +237,8 @@ impl OfStream for StreamReadParams {
 
 /// Read records
 ///
-/// `Accept` chooses between a page as JSON, a page with one escaped value in each line, and
-/// server-sent events without an end.
+/// `Accept` chooses between a page as JSON, a page with one escaped value in each line, a page in
+/// binary columns, and server-sent events without an end.
 #[cfg_attr(test, utoipa::path(
     get, path = "", operation_id = "readRecords",
     params(
@@ -249,6 +250,7 @@ impl OfStream for StreamReadParams {
         (json::RecordPageJson = "application/json"),
         (String = "text/plain"),
         (String = "text/event-stream"),
+        ("application/vnd.tercet.columns"),
     ))),
 ))]
 pub(crate) async fn read(
@@ -257,11 +259,8 @@ pub(crate) async fn read(
     headers: HeaderMap,
     _: NoBody,
 ) -> Result<Response, Problem> {
-    let offers = ["application/json", "text/plain", events::CONTENT_TYPE];
-    let Some(kind) = headers::negotiate(&headers, &offers)? else {
-        let why = format!("the header Accept rules out all of {}", offers.join(", "));
-        return Err(Problem::with_status(invalid(why), StatusCode::NOT_ACCEPTABLE));
-    };
+    let offers = ["application/json", "text/plain", events::CONTENT_TYPE, columns::CONTENT_TYPE];
+    let kind = accepted(&headers, &offers)?;
     // The header `Tercet-Generation` has set this, if the request has it.
     let pinned = context.node.generation;
     if params.generation.zip(pinned).is_some_and(|(param, header)| param != header) {
@@ -284,11 +283,26 @@ pub(crate) async fn read(
         if let Some(history) = resumed {
             history.check_generation(&context.node)?;
         }
-        let json_fields = if is_text { None } else { Some(fields) };
-        page(&context, cursor, &params, json_fields).await?
+        let form = match kind {
+            "text/plain" => PageForm::Text,
+            columns::CONTENT_TYPE => PageForm::Columns,
+            _ => PageForm::Json(fields),
+        };
+        page(&context, cursor, &params, form).await?
     };
     response.headers_mut().append(header::VARY, HeaderValue::from_static("Accept"));
     Ok(response)
+}
+
+/// Returns the offered content type that the client prefers.
+pub(super) fn accepted(
+    headers: &HeaderMap,
+    offers: &[&'static str],
+) -> Result<&'static str, Problem> {
+    headers::negotiate(headers, offers)?.ok_or_else(|| {
+        let why = format!("the header Accept rules out all of {}", offers.join(", "));
+        Problem::with_status(invalid(why), StatusCode::NOT_ACCEPTABLE)
+    })
 }
 
 /// Returns the cursor at which a read begins. The id of the `last` event goes before the
@@ -344,13 +358,41 @@ fn last_event_id(headers: &HeaderMap) -> Result<Option<EventId>, ApiError> {
     Ok(headers::parsed(headers, "Last-Event-ID", what, parse)?.flatten())
 }
 
-/// Answers with the records that are there, or that come while the request waits. Without `fields`,
-/// the answer is text.
+/// The encoding of a page in an answer.
+#[derive(Clone, Copy)]
+enum PageForm {
+    Json(Fields),
+    Text,
+    Columns,
+}
+
+impl PageForm {
+    const fn content_type(self) -> &'static str {
+        match self {
+            Self::Json(_) => "application/json",
+            Self::Text => "text/plain; charset=utf-8",
+            Self::Columns => columns::CONTENT_TYPE,
+        }
+    }
+
+    /// Encodes a page of a stream that ends at `end_seq` for its reader.
+    fn encode(self, page: &Page, end_seq: u64) -> Vec<u8> {
+        match self {
+            Self::Json(fields) => json::page_to_json(page, fields, end_seq).into_bytes(),
+            Self::Text => page_to_text(page),
+            Self::Columns => {
+                columns::encode(&StreamPage::without_records(page, end_seq), &[&page.records])
+            }
+        }
+    }
+}
+
+/// Answers with the records that are there, or that come while the request waits.
 async fn page(
     context: &Context,
     cursor: Cursor,
     params: &ReadParams,
-    fields: Option<Fields>,
+    form: PageForm,
 ) -> Result<Response, ApiError> {
     let deadline = Instant::now() + params.wait.unwrap_or_default().min(WAIT_MAX);
     let is_local = params.consistency == Consistency::Local;
@@ -376,17 +418,13 @@ async fn page(
         // A client reads on until this end. So it must include the acknowledged records behind an
         // open transaction, for which a later page then waits.
         let end_seq = page.end_seq().max(acknowledged_seq.unwrap_or_default());
-        let body = match fields {
-            Some(fields) => json::page_to_json(&page, fields, end_seq).into_bytes(),
-            None => page_to_text(&page),
-        };
+        let body = form.encode(&page, end_seq);
         let bytes = body.len();
         (crate::budget::shrink(body), bytes)
     };
     let body = cursor.read_as(Mode::local(), encode).await?.body;
     cursor.check_start()?;
-    let kind = if fields.is_some() { "application/json" } else { "text/plain; charset=utf-8" };
-    Ok(([(header::CONTENT_TYPE, kind)], body).into_response())
+    Ok(([(header::CONTENT_TYPE, form.content_type())], body).into_response())
 }
 
 /// Returns the values of a page, escaped, one in each line.

@@ -78,6 +78,7 @@ const GRPC_CALLS: &[(&str, Requirement)] = &[
     ("/tercet.v1.Streams/Append", NAME),
     ("/tercet.v1.Streams/AppendMany", NAME),
     ("/tercet.v1.Streams/ReadRecords", READ_ANY),
+    ("/tercet.v1.Streams/ReadTopic", READ_ANY),
     ("/tercet.v1.Streams/ListStreams", READ_ANY),
     ("/tercet.v1.Streams/GetStream", READ_ANY),
     ("/tercet.v1.Streams/ChangeStream", OPERATE_ANY),

@@ -26,8 +26,8 @@ use super::openapi::errors::{
     RouteErrors, change, change_of_queue, list, only, operation, reading,
 };
 use crate::http::{
-    append, cluster, diagnostics, groups, node_events, queues, records, streams, topics, trim,
-    web_ui,
+    append, cluster, diagnostics, groups, node_events, queues, records, streams, topic_pages,
+    topics, trim, web_ui,
 };
 use crate::service::Context;
 use crate::xmlrpc;
@@ -115,6 +115,8 @@ const FOR_CLIENTS: &[HttpRoute] = routes! {
 
     GET "/v1/topics" => topics::list, READ_ANY, list();
     GET "/v1/topics/{topic}" => topics::describe, READ_ANY, reading([]);
+    POST "/v1/topics/{topic}/read" => topic_pages::read, READ_ANY,
+        reading([Recreated, Future, Trimmed, TooLarge]).or_invalid(406).or_invalid(415);
     GET "/v1/topics/{topic}/search" => diagnostics::search, READ_ANY, reading([Recreated]);
     GET "/v1/topics/{topic}/partitions" => topics::count_partitions, READ_OR_APPEND,
         only([Deadline, Repairing]);

@@ -199,7 +199,7 @@ impl Catalog {
     }
 
     /// Returns the ids of a stream and of its further partitions, in order.
-    pub(crate) fn partitions(&self, stream: &Name) -> Vec<u64> {
+    pub fn partitions(&self, stream: &Name) -> Vec<u64> {
         let (topic, _) = stream.split();
         // The names with a colon are neighbours, and a semicolon sorts right after it.
         let from = format!("{topic}:");

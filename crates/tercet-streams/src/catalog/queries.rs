@@ -10,7 +10,7 @@ use tercet_wal::Entry;
 use super::consumers::{ConsumerRow, Offset};
 use super::{Catalog, Stream, Written, shared};
 use crate::format::{EncodedBatch, EntryBody, has_new_records};
-use crate::{ConsumerName, GroupKind, Name, Position, Retention, StreamInfo};
+use crate::{ConsumerName, GroupKind, Name, PARTITIONS_MAX, Position, Retention, StreamInfo};
 
 /// A stream with its further partitions.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -227,7 +227,19 @@ impl Catalog {
 
     /// Returns the number of partitions in the topic of a stream.
     pub fn partition_count(&self, name: &Name) -> u32 {
-        u32::try_from(self.partitions(name).len()).expect("a topic has few partitions")
+        // Every keyed append asks this. The numbers have no gap, so it bisects.
+        let exists =
+            |number| name.partition(number).and_then(|it| self.id_of(it.as_str())).is_some();
+        let mut candidates = 0..PARTITIONS_MAX;
+        while !candidates.is_empty() {
+            let middle = candidates.start.midpoint(candidates.end);
+            if exists(middle) {
+                candidates.start = middle + 1;
+            } else {
+                candidates.end = middle;
+            }
+        }
+        candidates.start
     }
 
     /// Returns whether a stream has this id.

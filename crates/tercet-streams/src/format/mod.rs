@@ -17,6 +17,7 @@
 
 mod batch;
 mod body;
+mod checksum;
 mod fields;
 pub mod kafka;
 mod list;

@@ -6,9 +6,9 @@
 //! labels. The streams only need to know where one ends.
 
 use bytes::{Buf as _, BufMut as _};
-use crc32c::crc32c_append;
 use tercet_wal::{Entry, KIND_RECORDS};
 
+use super::checksum::Checksum;
 use super::list::{length, put_record};
 use super::{EntryBody, get_number, get_text, millis, plain, put_text};
 use crate::{Action, ClientName, Operation, Retention, TrimTo};
@@ -116,12 +116,13 @@ fn put_changes(out: &mut Vec<u8>, changes: &[(String, Option<String>)]) {
 
 /// Returns the checksum of what operations change. Conditions do not count.
 pub fn digest_of(operations: &[Operation]) -> u32 {
+    let mut digest = Checksum::new();
     if let Some((records, _)) = plain::as_append(operations) {
         let values = plain::values_in(records);
-        let lengths = values.clone().fold(0, |sum, value| crc32c_append(sum, &length(value.len())));
-        return values.fold(lengths, crc32c_append);
+        values.clone().for_each(|value| digest.add(&length(value.len())));
+        values.for_each(|value| digest.add(value));
+        return digest.finish();
     }
-    let mut digest = 0;
     // The fields of one operation, apart from its records: its stream, what is special to its
     // action, a tag for the action, and up to three numbers.
     let mut fields = Vec::with_capacity(64);
@@ -184,10 +185,10 @@ pub fn digest_of(operations: &[Operation]) -> u32 {
             fields.put_u8(u8::from(number.is_some()));
             number.into_iter().for_each(|number| fields.put_u64_le(number));
         }
-        digest = crc32c_append(digest, &fields);
+        digest.add(&fields);
         for record in operation.records() {
-            put_record(&mut |piece| digest = crc32c_append(digest, piece), record);
+            put_record(&mut |piece| digest.add(piece), record);
         }
     }
-    digest
+    digest.finish()
 }

@@ -132,3 +132,15 @@ fn a_tombstone_goes_where_its_key_was_found() {
         assert_eq!(records(&pair, "prices"), counts, "{keys:?}");
     }
 }
+
+#[test]
+fn partitions_are_counted_from_any_name_of_their_topic() {
+    let mut pair = with_topics();
+    let count_of =
+        |pair: &Pair, name: &str| pair.tip.catalog.partition_count(&name.parse().unwrap());
+    assert_eq!([count_of(&pair, "order"), count_of(&pair, "default")], [0, 1]);
+    for count in [5, 11, 100] {
+        pair.decide(&[on("orders", Action::Partition { count, create: None })]).unwrap();
+        assert_eq!([count_of(&pair, "orders"), count_of(&pair, "orders:3")], [count; 2]);
+    }
+}

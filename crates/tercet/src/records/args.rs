@@ -5,8 +5,8 @@ use std::time::Duration;
 use clap::Args as ClapArgs;
 use clap::builder::NonEmptyStringValueParser;
 use tercet_client::v1;
+use tercet_lines::Forms;
 
-use super::search_args::Forms;
 use crate::cli::nodes::Nodes;
 use crate::config::parse_timeout;
 use crate::topics::args::{parse_consumer, parse_header, parse_offset, parse_since};

@@ -1,24 +1,10 @@
-//! The options of the commands that look for a record or a client, and the forms in which records are shown.
+//! The options of the commands that look for a record or a client.
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args as ClapArgs, ValueEnum};
+use tercet_lines::Form;
 
 use crate::cli::nodes::Nodes;
-
-/// The form in which a key or a value is printed.
-#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Form {
-    /// With escapes for line breaks and for bytes that are not text
-    Text,
-    /// A JSON document, on one line
-    Json,
-    /// Two digits for each byte
-    Hex,
-    /// A signed big-endian number of 1, 2, 4 or 8 bytes, as Kafka's serializers write it
-    Number,
-    /// A message of protobuf, with the numbers of its fields
-    Protobuf,
-}
 
 /// The form in which a key is given.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,16 +14,6 @@ pub(crate) enum KeyForm {
     Hex,
     /// A signed big-endian number of 1, 2, 4 or 8 bytes, as Kafka's serializers write it
     Number,
-}
-
-#[derive(ClapArgs, Clone, Copy, Default, Debug)]
-pub(crate) struct Forms {
-    /// Print values in this form, after the id of a registry's schema if they have one
-    #[arg(long, value_name = "FORM", ignore_case = true)]
-    pub(crate) value_as: Option<Form>,
-    /// Print the key in this form before each value, with a tab between them
-    #[arg(long, value_name = "FORM", ignore_case = true)]
-    pub(crate) key_as: Option<Form>,
 }
 
 #[derive(ClapArgs, Debug)]

@@ -1,44 +1,14 @@
 //! `tercet submit`.
 
 use bytes::Bytes;
-use tercet_client::{ApiError, Client, Reason, StreamHandle, SubmitOptions, Submitted, v1};
-use tercet_replica::unescape_value;
+use tercet_client::{ApiError, Reason, SubmitOptions, Submitted, v1};
+use tercet_lines::{Syntax, Target, value_of};
 use tercet_streams::Name;
 
 use super::args::SubmitArgs;
-use super::submit_lines::{self, Syntax};
+use super::submit_lines;
 use crate::cli::connect::{CONNECT, open};
 use crate::output::{self, Failure, api_failure};
-
-/// The stream that a submit appends to, and the key and headers of each record.
-pub(crate) struct Target {
-    client: Client,
-    stream: Option<String>,
-    template: v1::NewRecord,
-}
-
-impl Target {
-    pub(crate) async fn submit(
-        &self,
-        values: Vec<Bytes>,
-        options: SubmitOptions,
-    ) -> Result<Submitted, ApiError> {
-        // Plain values have a shorter request.
-        if self.stream.is_none() && self.template == v1::NewRecord::default() {
-            return self.client.submit_with(values, options).await;
-        }
-        let record = |value| v1::NewRecord { value: Some(value), ..self.template.clone() };
-        self.stream().append_with(values.into_iter().map(record), options).await
-    }
-
-    pub(super) fn names_partition(&self) -> bool {
-        self.stream.as_ref().is_some_and(|name| name.contains(':'))
-    }
-
-    pub(crate) fn stream(&self) -> StreamHandle {
-        self.client.stream(self.stream.as_deref().unwrap_or_default())
-    }
-}
 
 pub(crate) async fn submit(args: SubmitArgs, json: bool) -> anyhow::Result<u8> {
     let key = args.record_key.map(Bytes::from);
@@ -87,7 +57,8 @@ async fn send(
     refuse_leading_stream(target, &texts).await?;
     let may_mean_record_key =
         options.key.is_some() && target.stream.is_some() && target.template.key.is_none();
-    let value = |text: String| value_of(text.into_bytes(), is_escaped);
+    let value =
+        |text: String| value_of(text.into_bytes(), is_escaped).map_err(|why| Failure::new(2, why));
     let result =
         target.submit(texts.into_iter().map(value).collect::<Result<_, _>>()?, options).await;
     if may_mean_record_key && result.as_ref().is_err_and(|it| it.reason == Reason::KeyReused) {
@@ -131,19 +102,6 @@ async fn refuse_leading_stream(target: &Target, texts: &[String]) -> Result<(), 
          to append \"{name}\" as a value"
     );
     Err(Failure::new(2, why))
-}
-
-/// Returns the value that a text stands for.
-pub(super) fn value_of(text: Vec<u8>, is_escaped: bool) -> anyhow::Result<Bytes> {
-    if !is_escaped {
-        return Ok(text.into());
-    }
-    unescape_value(&text).map(Bytes::from).ok_or_else(|| {
-        let text: String = String::from_utf8_lossy(&text).chars().take(80).collect();
-        let why =
-            format!("\"{text}\": a backslash must begin \\\\, \\n, \\r, \\t or \\xHH (--escaped)");
-        Failure::new(2, why).into()
-    })
 }
 
 /// Prints the sequence numbers of a submit.

@@ -15,6 +15,7 @@ use tercet_client::{Client, DEFAULT_STREAM, ReadOptions, Start, SubmitOptions, v
 use tercet_cluster::{ForeignNodes, Processes, StartOptions, member_request};
 use tercet_lab::ast::{Change, NodeRef, NodeRefs, Outcome, Step, StepKind, Wipe};
 use tercet_lab::interrupt;
+use tercet_lines::value_to_json;
 use tercet_raft::{NodeId, Profile};
 
 use super::client::{BlockingClient, Statuses};
@@ -26,7 +27,6 @@ use crate::cli::connect::{START_A_CLUSTER, check_reachable};
 use crate::dev::give_way_to_signal;
 use crate::operate::status::{await_applied, explain_of, leader_of, status_of};
 use crate::output::{self, Failure, api_failure};
-use crate::records::read::value_to_json;
 use crate::records::submit::submit_sentence;
 
 /// How long `restart` waits for an answer of the node, and `leader` for an election.

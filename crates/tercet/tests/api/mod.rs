@@ -21,6 +21,7 @@ mod search;
 pub(crate) mod streams_http;
 pub(crate) mod streams_rust;
 mod submitters;
+mod topic_reads;
 mod topics;
 mod watch;
 mod workers;

@@ -35,7 +35,7 @@ fn seqs(page: &[StreamRecord]) -> Vec<u64> {
     page.iter().map(|record| record.seq).collect()
 }
 
-fn set(key: &str, value: &str) -> NewRecord {
+pub(super) fn set(key: &str, value: &str) -> NewRecord {
     NewRecord::new(value.to_owned()).with_key(key.to_owned())
 }
 
@@ -243,7 +243,10 @@ fn records_that_are_left_in_a_pipe_come_again() {
         let takes_none = "python3 -c 'import select; select.select([0], [], [])'";
         expect_of(cluster, &[("tercet submit --stream s a b c >/dev/null", "")])?;
         let commands = ["read s", "read --stream s", "tail -f s", "tail -f --stream s"];
-        for (consumer, command) in commands.into_iter().enumerate() {
+        for (consumer, command) in commands.into_iter().chain(commands).enumerate() {
+            if consumer == commands.len() {
+                expect_of(cluster, &[("tercet stream set s --partitions 2", "[...]")])?;
+            }
             let first = format!("tercet {command} --consumer c{consumer} | {takes_none}");
             let again = format!("tercet read s --consumer c{consumer} | cat");
             expect_of(cluster, &[(&first, ""), (&again, "a\nb\nc\n"), (&again, "")])?;

@@ -70,6 +70,32 @@ fn a_program_ends_with_its_worker() {
 
 #[test]
 #[ignore = "run by cargo xtask test"]
+fn a_later_job_is_guarded_and_kills_no_child_of_an_earlier_one() {
+    let second_lingers = format!(
+        "$WORK -- sh -c '[ $TERCET_JOB_SEQ = 1 ] || exec \"$@\"' sh setsid {LINGERS} & {STARTED}; \
+         kill -9 $!; cat <&3"
+    );
+    // The child of the first job answers only after the second has failed.
+    let outlasts = |start: &str| {
+        format!(
+            "mkfifo go; $WORK --until-empty 2>/dev/null -- sh -c '[ $TERCET_JOB_SEQ = 1 ] || exit 1; \
+             {start} sh -c \"cat go; echo survived\" >&3 &' 3>alive & worker=$!; \
+             exec 4<alive; wait $worker; timeout 20 sh -c ': >go'; cat <&4"
+        )
+    };
+    scripts_say(
+        "a_later_job_is_guarded_and_kills_no_child_of_an_earlier_one",
+        "--max-deliveries 1",
+        &[
+            (&second_lingers, ""),
+            (&outlasts(""), "survived\n"),
+            (&outlasts("setsid"), "survived\n"),
+        ],
+    );
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
 fn no_program_gets_a_part_of_its_job() {
     // The reader has left its session and its mark, so it survives, and reads only when the worker is dead.
     let script = format!(

@@ -8,6 +8,9 @@
 //! 2. those that all consumers at the end of a stream share;
 //! 3. new reads, each for many partitions at once.
 //!
+//! These follow the order of the log, and so may leave a partition out. Further reads then give it a
+//! small page.
+//!
 //! A read only estimates the encoded size, so a chunk may be too long, and is then cut. Only the
 //! first record of the response may exceed the limits, with its batch if that is compressed.
 //! Otherwise its consumer could never pass it. That record is *oversized*.
@@ -26,7 +29,7 @@ use tercet_streams::{Ends, Isolation, Start, Undecoded};
 use super::chunk::{Chunk, FORMAT, encode_unless_large};
 use super::read_ahead::{ReadAhead, WaitingChunk};
 use crate::budget::{self, Reservation};
-use crate::command::{Range, ReadSource, StreamBounds};
+use crate::command::{RANGES_MAX, Range, ReadSource, StreamBounds};
 use crate::service::{Mode, NodeHandle, PAGE_RECORDS, Subscription, shared_page};
 
 /// No further page is read for a response after so many bytes, whether they were kept or cut off.
@@ -34,10 +37,10 @@ pub(super) const READ_BYTES_MAX: usize = 4 << 20;
 /// The same for records, because empty ones take memory, too. A batch that is not decoded counts as
 /// one.
 const RECORDS_MAX: u64 = 1 << 16;
+/// These two limits are so many times as high for the partitions that have got nothing.
+const LEFT_OUT_FACTOR: u8 = 4;
 /// The size of a batch with one empty record. Less room is of no use.
 const BATCH_BYTES_MIN: usize = BATCH_HEAD_BYTES + RECORD_BYTES_MIN;
-/// The most partitions of one read. The driver handles them in one piece.
-pub(in crate::kafka) const PARTITIONS_MAX: usize = 256;
 /// A response of this size is worth its round trip. It does not wait for a further read, and the
 /// next is read ahead.
 pub(super) const LARGE_BYTES: usize = 256 << 10;
@@ -161,6 +164,8 @@ pub(super) struct Filling {
     bytes_max: usize,
     /// The size for which the client waits.
     bytes_min: usize,
+    /// The multiple of `READ_BYTES_MAX` and `RECORDS_MAX` at which it is full.
+    limit_factor: u8,
     /// The number of its records, as `RECORDS_MAX` counts them.
     records: u64,
     /// The size of all pages, with what was cut off.
@@ -192,6 +197,7 @@ impl Filling {
             served: Vec::new(),
             bytes_min,
             bytes_max,
+            limit_factor: 1,
             records: 0,
             read_bytes: 0,
             oversized_at: None,
@@ -216,6 +222,7 @@ impl Filling {
             }
             self.read(node, fills).await;
         }
+        self.read_left_out(node, fills).await;
         self.release_large_buffers(fills);
         self.served = self.turns_used(fills);
     }
@@ -255,28 +262,17 @@ impl Filling {
         }
     }
 
-    /// Reads many partitions at once, again and again, until the response is worth sending.
-    ///
-    /// The loop ends, because each read advances its first part, or else that part is closed.
+    /// Reads many partitions at once, again and again, until the response is worth sending. A part
+    /// gets a second page only while the response is smaller than `bytes_min`.
     async fn read(&mut self, node: &NodeHandle, fills: &mut [PartitionFill<'_>]) {
         let begun = Instant::now();
         loop {
-            let NextRead { ranges, mut parts } = self.next_read(fills);
-            let Some(first_seq) = parts.first().map(|part| part.resume_seq) else { return };
-            let room = self.room().min(READ_BYTES_MAX - self.read_bytes);
-            match Chunk::read(node, &ranges, room, self.mode()).await {
-                Ok(chunks) => {
-                    for (part, chunk) in parts.iter_mut().zip(chunks) {
-                        self.add(part, chunk);
-                    }
-                }
-                Err(error) => {
-                    for part in &mut parts {
-                        self.add(part, Err(error.clone()));
-                    }
-                }
+            let wants_more = self.bytes < self.bytes_min;
+            let next = self.next_read(fills, |part| part.pages == 0 || wants_more, usize::MAX);
+            if next.parts.is_empty() {
+                return;
             }
-            parts[0].is_closed |= parts[0].resume_seq == first_seq;
+            self.carry_out(node, next, READ_BYTES_MAX - self.read_bytes).await;
             let is_half_full = self.bytes > self.bytes_max.min(READ_BYTES_MAX) / 2;
             if self.bytes >= self.bytes_min && (is_half_full || begun.elapsed() >= READ_TIME) {
                 return;
@@ -284,22 +280,73 @@ impl Filling {
         }
     }
 
-    /// Chooses the parts of the next read. A part gets a second page only while the response is
-    /// smaller than `bytes_min`.
-    fn next_read<'a>(&self, fills: &'a mut [PartitionFill<'_>]) -> NextRead<'a> {
+    /// Gives a page to the partitions that have got none, while the request's limit has room and
+    /// memory is plentiful. More partitions than one read takes are left to their turns, because a
+    /// small page of each would make the disk seek.
+    async fn read_left_out(&mut self, node: &NodeHandle, fills: &mut [PartitionFill<'_>]) {
+        let is_left_out = |part: &ResponseShare| part.pages == 0;
+        let count = fills.iter().filter(|fill| is_left_out(&fill.part)).count();
+        if count == 0 || fills.len() > RANGES_MAX || self.bytes == 0 {
+            return;
+        }
+        let was_full = std::mem::replace(&mut self.is_full, false);
+        self.limit_factor = LEFT_OUT_FACTOR;
+        let begun = Instant::now();
+        // If most that was read has not fitted, further reads would be in vain, too.
+        while self.room() >= LARGE_BYTES
+            && self.read_bytes <= 2 * self.bytes
+            && begun.elapsed() < READ_TIME
+        {
+            let next = self.next_read(fills, is_left_out, READ_BYTES_MAX / 2 / count);
+            if next.parts.is_empty() {
+                break;
+            }
+            self.carry_out(node, next, READ_BYTES_MAX).await;
+        }
+        self.is_full |= was_full;
+    }
+
+    /// Makes a read of about `bytes_max`, and adds its pages. It advances its first part, or closes it.
+    async fn carry_out(&mut self, node: &NodeHandle, next: NextRead<'_>, bytes_max: usize) {
+        let NextRead { ranges, mut parts } = next;
+        let first_seq = parts[0].resume_seq;
+        match Chunk::read(node, &ranges, self.room().min(bytes_max), self.mode()).await {
+            Ok(chunks) => {
+                for (part, chunk) in parts.iter_mut().zip(chunks) {
+                    self.add(part, chunk);
+                }
+            }
+            Err(error) => {
+                for part in &mut parts {
+                    self.add(part, Err(error.clone()));
+                }
+            }
+        }
+        parts[0].is_closed |= parts[0].resume_seq == first_seq;
+    }
+
+    /// Chooses the parts of the next read among the wanted ones. Each gets a page of about
+    /// `page_bytes` at most.
+    fn next_read<'a>(
+        &self,
+        fills: &'a mut [PartitionFill<'_>],
+        is_wanted: impl Fn(&ResponseShare) -> bool,
+        page_bytes: usize,
+    ) -> NextRead<'a> {
         let mut next = NextRead { ranges: Vec::new(), parts: Vec::new() };
         for PartitionFill { partition, part } in fills {
-            if part.pages > 0 && self.bytes >= self.bytes_min {
+            if !is_wanted(part) {
                 continue;
             }
-            let Some(range) = self.next_range(partition, part) else { continue };
+            let Some(mut range) = self.next_range(partition, part) else { continue };
+            range.bytes_max = range.bytes_max.min(page_bytes as u64);
             // Only an oversized record gets past so small a limit, and it must be the first.
             if part.bytes_max < BATCH_BYTES_MIN && !next.parts.is_empty() {
                 continue;
             }
             next.ranges.push(range);
             next.parts.push(part);
-            if next.parts.len() == PARTITIONS_MAX {
+            if next.parts.len() == RANGES_MAX {
                 break;
             }
         }
@@ -353,7 +400,8 @@ impl Filling {
             }
         };
         self.read_bytes += chunk.bytes;
-        self.is_full |= self.read_bytes >= READ_BYTES_MAX || chunk.bytes >= self.room();
+        let read_bytes_max = READ_BYTES_MAX * usize::from(self.limit_factor);
+        self.is_full |= self.read_bytes >= read_bytes_max || chunk.bytes >= self.room();
         let room = part.bytes_max.saturating_sub(part.bytes).min(self.room());
         part.is_cut = chunk.bytes > room;
         let keeps_first_record = self.bytes == 0;
@@ -372,7 +420,7 @@ impl Filling {
         }
         self.bytes += chunk.bytes;
         self.records += chunk.count.min(chunk.resume_seq - part.resume_seq);
-        self.is_full |= self.records >= RECORDS_MAX;
+        self.is_full |= self.records >= RECORDS_MAX * u64::from(self.limit_factor);
         // The chunks of one read share a reservation, which is kept once.
         if self.taken.last().is_none_or(|last| !Arc::ptr_eq(last, &chunk.taken)) {
             self.taken.push(chunk.taken);

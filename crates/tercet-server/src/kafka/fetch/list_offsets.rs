@@ -1,7 +1,7 @@
 //! Answers `ListOffsets`. A consumer jumps to these offsets, so they come after a read barrier.
 //!
 //! A request seeks one place in each partition: its beginning, its end, or a record by its time.
-//! Each seek is a tiny read. An offset is a sequence number less 1.
+//! Each seek is a tiny read, and many share one pass over the log. An offset is a sequence number less 1.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -11,11 +11,12 @@ use tercet_kafka::data::{FoundOffset, Seek};
 use tercet_kafka::{ByPartition, Code, Refusal};
 use tercet_streams::{Isolation, Name, Start};
 
+use super::fill::READ_BYTES_MAX;
 use super::{READ_TIMEOUT, refusal_of_read};
-use crate::command::{Page, ReadSource};
+use crate::command::{Page, RANGES_MAX, Range, ReadSource};
 use crate::kafka::{Client, partitions, with_values};
 use crate::security::Right;
-use crate::service::{Cursor, Mode};
+use crate::service::{Cursor, Mode, read_many};
 
 /// The offset and the time of a record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,50 +39,117 @@ impl Client {
         let mode = Mode { deadline: Instant::now() + READ_TIMEOUT, ..Mode::local() };
         let barrier = self.barrier().await.map_err(refusal_of_read);
         let mut results = Vec::new();
+        let mut together = Vec::new();
         for seek in partitions(&seeks) {
-            results.push(match (seek, &barrier) {
+            let result = match (seek, &barrier) {
                 (Ok((name, _)), _) if counts[name] > 1 => {
                     Err(Code::InvalidRequest.because("the request names this partition twice"))
                 }
                 (Err(refusal), _) | (_, Err(refusal)) => Err(refusal.clone()),
-                (Ok((name, seek)), Ok(())) => self.seek(name, *seek, isolation, mode).await,
-            });
+                (Ok((name, seek)), Ok(())) => match start_of(*seek) {
+                    Some(start) => {
+                        together.push((results.len(), range_at(name, start, isolation)));
+                        Ok(FoundOffset::default())
+                    }
+                    None => self.seek_alone(name, *seek, isolation, mode).await,
+                },
+            };
+            results.push(result);
+        }
+        for part in together.chunks(RANGES_MAX) {
+            let (places, ranges): (Vec<usize>, Vec<Range>) = part.iter().cloned().unzip();
+            for (at, found) in places.into_iter().zip(self.seek_together(&ranges, mode).await) {
+                results[at] = found.map_err(refusal_of_read);
+            }
         }
         with_values(seeks, results)
     }
 
-    async fn seek(
+    /// Returns the place at which each range begins.
+    async fn seek_together(
+        &self,
+        ranges: &[Range],
+        mode: Mode,
+    ) -> Vec<Result<FoundOffset, ApiError>> {
+        let mut found = Vec::with_capacity(ranges.len());
+        // The first range of a read always gets its record, so the loop ends.
+        while found.len() < ranges.len() {
+            let rest = &ranges[found.len()..];
+            let pages = match read_many(self.node(), rest, READ_BYTES_MAX, mode).await {
+                Ok((pages, _)) => pages,
+                Err(error) => rest.iter().map(|_| Err(error.clone())).collect(),
+            };
+            for (at, (range, page)) in rest.iter().zip(pages).enumerate() {
+                if at > 0 && page.as_ref().is_ok_and(|page| has_lacked_room(range, page)) {
+                    break;
+                }
+                found.push(page.map(|page| offset_in(range, &page)));
+            }
+        }
+        found
+    }
+
+    /// Answers a seek that is no single read.
+    async fn seek_alone(
         &self,
         name: &Name,
         seek: Seek,
         isolation: Isolation,
         mode: Mode,
     ) -> Result<FoundOffset, Refusal> {
-        // With a limit of 0 records, a read only finds the sequence number at which it would begin.
-        let read = |start, limit| {
+        let record_at = |start| async move {
             let source = ReadSource { name: name.clone(), id: None };
             let cursor = Cursor::new(self.node().clone(), source, start).with_isolation(isolation);
-            async move { cursor.with_pages(limit, 1).read(mode).await }
+            Ok(Timed::first_of(&cursor.with_pages(1, 1).read(mode).await?))
         };
-        let record_at = |start| async move {
-            let page = read(start, 1).await?;
-            let first = page.records.first();
-            Ok(first.map(|record| Timed { offset: record.seq - 1, time_ms: record.time_ms }))
-        };
-        let of_page = |page: Page| FoundOffset { offset: Some(page.resume_seq - 1), time_ms: None };
-        let of_record = |record: Option<Timed>| FoundOffset {
-            offset: record.map(|record| record.offset),
-            time_ms: record.map(|record| record.time_ms),
-        };
-        let found = match seek {
-            Seek::First => read(Start::First, 0).await.map(of_page),
-            Seek::End => read(Start::Last(0), 0).await.map(of_page),
-            Seek::Since(time_ms) => record_at(Start::Since(time_ms)).await.map(of_record),
-            Seek::GreatestTime => latest(record_at).await.map(of_record),
+        match seek {
+            Seek::GreatestTime => latest(record_at).await.map(offset_of).map_err(refusal_of_read),
             Seek::LastTiered => Ok(FoundOffset::default()),
-            Seek::Unknown => return Err(Code::UnsupportedVersion.because("no such place is known")),
-        };
-        found.map_err(refusal_of_read)
+            Seek::First | Seek::End | Seek::Since(_) | Seek::Unknown => {
+                Err(Code::UnsupportedVersion.because("no such place is known"))
+            }
+        }
+    }
+}
+
+impl Timed {
+    fn first_of(page: &Page) -> Option<Self> {
+        page.records.first().map(|record| Self { offset: record.seq - 1, time_ms: record.time_ms })
+    }
+}
+
+/// Returns where the one read begins that answers a seek, if one is enough.
+const fn start_of(seek: Seek) -> Option<Start> {
+    match seek {
+        Seek::First => Some(Start::First),
+        Seek::End => Some(Start::Last(0)),
+        Seek::Since(time_ms) => Some(Start::Since(time_ms)),
+        Seek::GreatestTime | Seek::LastTiered | Seek::Unknown => None,
+    }
+}
+
+fn range_at(name: &Name, start: Start, isolation: Isolation) -> Range {
+    // With a limit of 0 records, a read only finds the sequence number at which it would begin.
+    let limit = u64::from(matches!(start, Start::Since(_)));
+    Range { isolation, ..Range::new(ReadSource { name: name.clone(), id: None }, start, limit, 1) }
+}
+
+/// Returns whether a page lacks its record only because other pages took the room.
+const fn has_lacked_room(range: &Range, page: &Page) -> bool {
+    range.limit > 0 && page.records.is_empty() && page.resume_seq < page.end_seq()
+}
+
+fn offset_in(range: &Range, page: &Page) -> FoundOffset {
+    if range.limit == 0 {
+        return FoundOffset { offset: Some(page.resume_seq - 1), time_ms: None };
+    }
+    offset_of(Timed::first_of(page))
+}
+
+fn offset_of(record: Option<Timed>) -> FoundOffset {
+    FoundOffset {
+        offset: record.map(|record| record.offset),
+        time_ms: record.map(|record| record.time_ms),
     }
 }
 

@@ -23,14 +23,14 @@ use tercet_kafka::{BATCH_HEAD_BYTES, Code, Refusal, TopicRef};
 use tercet_streams::Undecoded;
 
 use self::fill::{
-    Filling, LARGE_BYTES, PARTITIONS_MAX, PartitionFill, READ_BYTES_MAX, ResponseShare,
-    WantedRecords,
+    Filling, LARGE_BYTES, PartitionFill, READ_BYTES_MAX, ResponseShare, WantedRecords,
 };
 use self::locate::{Followed, Form, Located, WantedPartition, unknown};
 use self::order::PartitionOrder;
 use self::read_ahead::ReadAhead;
 use super::errors::refusal_of;
 use super::{Client, no_such_partition, remove_repeated_partitions};
+use crate::command::RANGES_MAX;
 use crate::service::cluster::clients::Flow;
 use crate::service::groups::fetch_starts::FetchedStreams;
 
@@ -241,7 +241,7 @@ impl Client {
         // A consumer that replays a backlog gets one large response after the other. Only the
         // partitions of two reads matter then: those of this response, and those of the next.
         let is_replay = consumer.ahead.is_active() && bytes_min <= 1;
-        let count = if is_replay { 2 * PARTITIONS_MAX } else { usize::MAX };
+        let count = if is_replay { 2 * RANGES_MAX } else { usize::MAX };
         let candidates = (0..located.len()).filter_map(|at| {
             let (partition, _) = with_records(at)?;
             Some((at, partition.bounds.stream_id))
@@ -297,7 +297,7 @@ impl Client {
 /// Lets the other connections of this thread, and the read ahead, run between two passes over many
 /// partitions.
 async fn yield_if_wide(located: &Located) {
-    if located.len() > 4 * PARTITIONS_MAX {
+    if located.len() > 4 * RANGES_MAX {
         tokio::task::yield_now().await;
     }
 }

@@ -15,9 +15,8 @@ use tercet_streams::Start;
 use tokio::sync::{Mutex, MutexGuard, OwnedMutexGuard};
 
 use super::chunk::Chunk;
-use super::fill::PARTITIONS_MAX;
 use crate::budget::Reservation;
-use crate::command::Range;
+use crate::command::{RANGES_MAX, Range};
 use crate::service::{Mode, NodeHandle};
 
 /// How long records wait for their request. A slower consumer gains nothing from them.
@@ -69,7 +68,7 @@ impl ReadAhead {
         // A client leaves out the partitions whose records it has not consumed yet, so some chunks
         // may be left.
         let lacking = ranges.filter(|range| !chunks.contains_key(&stream_id_of(range)));
-        let ranges = Vec::from_iter(lacking.take(PARTITIONS_MAX));
+        let ranges = Vec::from_iter(lacking.take(RANGES_MAX));
         let held: usize = chunks.values().map(|waiting| waiting.chunk.bytes).sum();
         if !follows_large_response || ranges.is_empty() || held > bytes_max {
             return;

@@ -24,13 +24,14 @@ const OF_STREAM: [Reason; 3] = [Reason::UpgradeNeeded, Reason::NotFound, Reason:
 /// The errors of a route, beyond those of every route.
 pub(crate) struct RouteErrors {
     reasons: Vec<Reason>,
-    /// A further status with which it answers `INVALID`.
-    invalid_status: Option<u16>,
+    /// The further statuses with which it answers `INVALID`.
+    invalid_statuses: Vec<u16>,
 }
 
 impl RouteErrors {
-    pub(crate) fn or_invalid(self, status: u16) -> Self {
-        Self { invalid_status: Some(status), ..self }
+    pub(crate) fn or_invalid(mut self, status: u16) -> Self {
+        self.invalid_statuses.push(status);
+        self
     }
 
     fn and(mut self, more: impl IntoIterator<Item = Reason>) -> Self {
@@ -45,7 +46,7 @@ impl RouteErrors {
             statuses.entry(status_of(reason).as_u16()).or_default().push(reason.as_str());
         }
         // A foreign web page gets 403.
-        for status in [403].into_iter().chain(self.invalid_status) {
+        for status in [403].into_iter().chain(self.invalid_statuses) {
             statuses.entry(status).or_default().push(Reason::Invalid.as_str());
         }
         statuses
@@ -53,7 +54,7 @@ impl RouteErrors {
 }
 
 pub(crate) fn only(reasons: impl IntoIterator<Item = Reason>) -> RouteErrors {
-    RouteErrors { reasons: Vec::from_iter(reasons), invalid_status: None }
+    RouteErrors { reasons: Vec::from_iter(reasons), invalid_statuses: Vec::new() }
 }
 
 /// The errors of a list from the catalog.

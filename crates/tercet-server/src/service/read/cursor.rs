@@ -1,4 +1,4 @@
-//! The one way in which records are read. A [`Cursor`] is the place of a reader in a stream, and
+//! The way in which one stream is read. A [`Cursor`] is the place of a reader in a stream, and
 //! each page moves it on:
 //!
 //! ```text
@@ -31,7 +31,7 @@ use tercet_client::{ApiError, Reason};
 use tercet_streams::{Ends, Isolation, Start, Undecoded};
 
 use self::fetch::fetch;
-pub(crate) use self::fetch::{read_many, shared_page};
+pub(crate) use self::fetch::{read_many, read_many_reserving, shared_page};
 use crate::command::{Page, Range, ReadSource, StreamBounds, invalid, of_stream};
 use crate::service::cluster::clients::Flow;
 use crate::service::{NodeHandle, Subscription};
@@ -135,20 +135,9 @@ pub(crate) struct Cursor {
 
 impl Cursor {
     pub(crate) const fn new(node: NodeHandle, source: ReadSource, start: Start) -> Self {
-        let range = Range {
-            source,
-            is_for_topic: false,
-            start,
-            limit: PAGE_RECORDS,
-            bytes_max: PAGE_BYTES,
-            up_to_damage: false,
-            undecoded: Undecoded::Nothing,
-            encoder: None,
-            isolation: Isolation::Committed,
-        };
         Self {
             node,
-            range,
+            range: Range::new(source, start, PAGE_RECORDS, PAGE_BYTES),
             left: u64::MAX,
             ends: None,
             until: u64::MAX,
@@ -234,14 +223,7 @@ impl Cursor {
     /// Refuses a read that began beyond the end of its stream, with `FUTURE`.
     pub(crate) fn check_start(&self) -> Result<(), ApiError> {
         let next_seq = self.ends.map_or(u64::MAX, Ends::next_seq);
-        if !matches!(self.range.start, Start::Seq(seq) if seq > next_seq) {
-            return Ok(());
-        }
-        let mut error =
-            ApiError::new(Reason::Future, format!("the next sequence number is {next_seq}"));
-        error.next_seq = Some(next_seq);
-        let name = &self.range.source.name;
-        Err(if name.is_default() { error } else { of_stream(name, error) })
+        check_start(&self.range, next_seq)
     }
 
     /// Checks that the stream exists and has the start, without reading records.
@@ -417,6 +399,18 @@ impl Cursor {
         let Some(known) = self.purged_seq else { return Ok(()) };
         ApiError::check_tombstones(self.range.source.name.as_str(), from, known, page.purged_seq)
     }
+}
+
+/// Refuses a range that begins after the next number of its stream, with `FUTURE`.
+pub(super) fn check_start(range: &Range, next_seq: u64) -> Result<(), ApiError> {
+    if !matches!(range.start, Start::Seq(seq) if seq > next_seq) {
+        return Ok(());
+    }
+    let mut error =
+        ApiError::new(Reason::Future, format!("the next sequence number is {next_seq}"));
+    error.next_seq = Some(next_seq);
+    let name = &range.source.name;
+    Err(if name.is_default() { error } else { of_stream(name, error) })
 }
 
 /// Returns whether an open transaction before `end_seq` may change the result of a read that has

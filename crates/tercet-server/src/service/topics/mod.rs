@@ -112,7 +112,9 @@ impl Context {
         let check = |right| self.principal()?.check(right, Scope::Stream(&name));
         check(Right::Append).or_else(|_| check(Right::Read))?;
         let ids = move |catalog: &Catalog| {
-            catalog.partitions_of(name.as_str()).iter().map(|stream| stream.id).collect()
+            // Only the name of a topic has partitions.
+            let (_, partition) = name.split();
+            if partition == 0 { catalog.partitions(&name) } else { Vec::new() }
         };
         self.node.inspect(linearizable, deadline, ids).await
     }

@@ -15,6 +15,7 @@ use tercet_client::{ApiError, Client, Job, Outcome, QueueHandle, Reason, v1};
 use self::program::End;
 use self::signals::Signals;
 use super::args::WorkArgs;
+use super::guard::Guard;
 use crate::cli::connect::open;
 use crate::output::{self, Failure, read_failure};
 use crate::records::pipe;
@@ -55,6 +56,7 @@ pub(super) async fn run(args: WorkArgs) -> anyhow::Result<u8> {
         check_permission(&client, stream.as_str()).await?;
     }
     let signals = Signals::listen()?;
+    let mut guard = None;
     while !signals.has_first() {
         // Otherwise the program would fail each job by SIGPIPE.
         if args.results.is_none() && is_output_closed() {
@@ -76,7 +78,7 @@ pub(super) async fn run(args: WorkArgs) -> anyhow::Result<u8> {
             signals.second().await;
         };
         let failure = tokio::select! {
-            done = work(&client, &args, &job, &signals) => done.err(),
+            done = work(&client, &args, &job, &signals, &mut guard) => done.err(),
             () = interrupted => Some(Failure::new(130, "the running job was interrupted").into()),
         };
         if let Some(failure) = failure {
@@ -170,6 +172,7 @@ async fn work(
     args: &WorkArgs,
     job: &Job,
     signals: &Signals,
+    guard: &mut Option<Guard>,
 ) -> anyhow::Result<()> {
     let name =
         format!("record {} of {}, attempt {}", job.record().seq, job.stream(), job.deliveries());
@@ -177,11 +180,15 @@ async fn work(
         output::note(&format!("{name} has failed: {why}"));
         job.clone().release(None)
     };
-    let mut end = program::run(args, job, job.deliveries(), signals).await?;
+    let mut end = program::run(args, job, job.deliveries(), signals, guard).await?;
     if matches!(end, End::Terminated) {
         output::note(&format!("{name} begins again, because its program got the worker's SIGTERM"));
         // A count of 1 would promise that nothing of the job is done yet.
-        end = program::run(args, job, job.deliveries() + 1, signals).await?;
+        end = program::run(args, job, job.deliveries() + 1, signals, guard).await?;
+    }
+    if !matches!(end, End::Done(_)) {
+        // It was killed with its program, and must be reaped.
+        *guard = None;
     }
     let acknowledged = match end {
         End::Lost => {

@@ -44,20 +44,24 @@ pub(super) enum End {
 }
 
 /// Runs the program, and tells it that the job has had so many deliveries. An error would meet the next job, too.
+/// `spare` keeps the guard from one run to the next.
 pub(super) async fn run(
     args: &WorkArgs,
     job: &Job,
     deliveries: u32,
     signals: &Signals,
+    spare: &mut Option<Guard>,
 ) -> anyhow::Result<End> {
     let Some(until) = held_until(job) else { return Ok(End::Lost) };
-    let mut running = Running::start(command_for(args, job, deliveries)?, until)?;
+    let guard = Guard::for_run(spare.take()).context("cannot start the guard of the program")?;
+    let guard = spare.insert(guard);
+    let mut running = Running::start(command_for(args, job, deliveries)?, guard, until)?;
     let output = running.child().stdout.take();
     let end = async { tokio::try_join!(read_result(output), await_exit(running.id)) };
     let ended = tokio::select! {
         biased;
         ended = end => ended,
-        () = keep_guard_informed(&running.guard, job) => return Ok(End::Lost),
+        () = keep_guard_informed(running.guard, job) => return Ok(End::Lost),
         () = sleep(args.timeout.unwrap_or(Duration::MAX)) => {
             return Ok(End::Failed("it was killed at its timeout".to_owned()));
         }
@@ -76,7 +80,7 @@ pub(super) async fn run(
     } else if held_until(job).is_none() {
         // The guard has killed it while this process was paused.
         End::Lost
-    } else if is_terminated_with_worker(status, &running.guard, signals).await {
+    } else if is_terminated_with_worker(status, running.guard, signals).await {
         End::Terminated
     } else {
         End::Failed(status.to_string())
@@ -148,17 +152,20 @@ fn file_with(value: &[u8]) -> io::Result<File> {
 
 /// A program that was started. Dropping it kills the program with all that it has started, because the next attempt
 /// must not meet them. The children of a successful program go on, since they may still write its output.
-struct Running {
-    guard: Guard,
+struct Running<'a> {
+    guard: &'a Guard,
     id: Pid,
     /// It is taken when this is dropped.
     child: Option<Child>,
     has_succeeded: bool,
 }
 
-impl Running {
-    fn start(mut command: Command, held_until: Instant) -> anyhow::Result<Self> {
-        let mut guard = Guard::start().context("cannot start the guard of the program")?;
+impl<'a> Running<'a> {
+    fn start(
+        mut command: Command,
+        guard: &'a mut Guard,
+        held_until: Instant,
+    ) -> anyhow::Result<Self> {
         guard.allow_until(held_until);
         let child = guard.spawn(&mut command).map_err(|error| {
             let program = command.get_program().display();
@@ -175,9 +182,11 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for Running<'_> {
     fn drop(&mut self) {
-        if !self.has_succeeded {
+        if self.has_succeeded {
+            self.guard.stand_down();
+        } else {
             self.guard.kill_all();
         }
         // A program of another user cannot be killed, so the worker does not wait for it.

@@ -1,8 +1,8 @@
 //! `tercet read` and `tercet tail`.
 //!
-//! Both turn their flags into a [`Selection`], and print what the client's [`Reader`] returns for it.
+//! Both turn their flags into a [`Selection`], and print what the client's reader returns for it.
 //! `tail -n 3` is `read --last 3`, and without `--stream` the stream is `default`. Failover is the
-//! reader's job. `topic` joins several of them.
+//! reader's job. `stream` prints one stream, and `topic` all partitions of a topic.
 //!
 //! A consumer's position is stored after the records before it are on disk, or taken from the pipe. So a crash or a
 //! closed pipe repeats records, and skips none:
@@ -14,26 +14,22 @@
 //! ```
 
 mod format;
-mod forms;
-mod parse;
+mod outage;
 pub(crate) mod search;
+mod stream;
 mod topic;
 
-use tercet_client::{
-    ApiError, Client, ConsumerOffset, DEFAULT_STREAM, ReadOptions, Reader, Reason, Start,
-    StreamHandle, v1,
-};
+use tercet_client::{ApiError, Client, DEFAULT_STREAM, ReadOptions, Reason, Start, StreamHandle};
+use tercet_lines::{Fields, Forms, TopicPartition};
 
-use self::format::{Fields, Format};
+use self::format::Format;
+use self::stream::Printer;
 use super::args::{ReadArgs, TailArgs};
 use super::pipe;
-use super::search_args::Forms;
-use crate::cli::connect::{check_reachable, open};
+use crate::cli::connect::open;
 use crate::groups::{check_no_members, shell_word};
 use crate::output::{self, Failure, api_failure, change_failure, read_failure};
 
-pub(crate) use self::format::{TopicPartition, value_to_json};
-pub(crate) use self::parse::parse_record;
 pub(crate) use self::search::{get, search};
 
 pub(crate) async fn read(args: ReadArgs, json: bool) -> anyhow::Result<u8> {
@@ -113,6 +109,12 @@ impl Selection {
     /// Returns whether the user has named neither a stream, nor a consumer, nor a time.
     const fn is_plain(&self) -> bool {
         self.stream.is_none() && self.consumer.is_none() && !matches!(self.start, Start::SinceMs(_))
+    }
+
+    /// Returns the same selection in one partition. The messages need a name that means only that.
+    fn of_partition(&self, topic: &StreamHandle, number: u32) -> Self {
+        let stream = Some(topic.partition(number).name().to_owned());
+        Self { stream, partition: Some(number), ..self.clone() }
     }
 
     const fn fields(&self) -> Fields {
@@ -229,7 +231,7 @@ async fn print(
         check_no_members(&stream, name).await.map_err(|why| Failure::new(1, why))?;
     }
     if follows_topic {
-        return topic::follow(&stream, vec![printer], what, format).await.map(|()| 0);
+        return topic::follow_from_one(&stream, printer).await.map(|()| 0);
     }
     printer.finish().await.map(|()| 0)
 }
@@ -239,134 +241,11 @@ fn held_back(error: &ApiError) -> anyhow::Error {
     Failure::new(3, read_failure(error).to_string()).into()
 }
 
-struct Printer {
-    what: Selection,
-    reader: Reader,
-    offset: Option<ConsumerOffset>,
-    /// The position after the records that were written out, and for a consumer also taken.
-    printed: Option<u64>,
-    format: Format,
-    /// Whether a follower has said that it waits for the cluster.
-    is_waiting: bool,
-}
-
-impl Printer {
-    async fn open(
-        mut stream: StreamHandle,
-        mut what: Selection,
-        format: Format,
-    ) -> anyhow::Result<Self> {
-        let mut offset = None;
-        if let Some(name) = &what.consumer {
-            let info =
-                stream.info_for_consumer(name).await.map_err(|error| read_failure(&error))?;
-            let found = offset.insert(ConsumerOffset::new(&stream, &info, name));
-            (stream, what.start) = (stream.with_id(info.id), found.start());
-        }
-        let can_do_with_values = what.is_plain() && what.forms.key_as.is_none();
-        what.options.values_only = can_do_with_values && !format.is_json();
-        let reader = match &mut offset {
-            Some(offset) => offset.read(what.options).await,
-            None => stream.read_with(what.start, what.options).await,
-        };
-        let reader = reader.map_err(|error| what.start_failure(&error))?;
-        Ok(Self { what, reader, offset, printed: None, format, is_waiting: false })
+/// Waits until the lines that were printed are on disk, or taken from the pipe. Only then may a position be stored.
+async fn await_delivered() -> std::io::Result<()> {
+    // Without this, a power cut could keep the position and lose the lines.
+    if output::goes_to_a_file() {
+        output::sync()?;
     }
-
-    /// Prints all records. A follower ends at Ctrl-C.
-    async fn finish(mut self) -> anyhow::Result<()> {
-        if !self.what.options.follow {
-            return self.run().await;
-        }
-        tokio::select! {
-            failed = self.run() => failed?,
-            _ = tokio::signal::ctrl_c() => {}
-        }
-        if let Some((offset, printed)) = self.offset.as_mut().zip(self.printed) {
-            offset.store(printed).await.map_err(|error| self.what.store_failure(&error))?;
-        }
-        Ok(())
-    }
-
-    async fn run(&mut self) -> anyhow::Result<()> {
-        let bar = if output::goes_to_a_file() && !self.what.options.follow {
-            output::progress(self.reader.end().saturating_sub(self.reader.position()), "reading")
-        } else {
-            indicatif::ProgressBar::hidden()
-        };
-        let mut lines = Vec::new();
-        loop {
-            let position = self.reader.position();
-            let page = match self.next_page().await {
-                Ok(Some(page)) => page,
-                Ok(None) => return Ok(()),
-                Err(error) if self.waits_after(&error)? => continue,
-                Err(error) => {
-                    let ended = format!("ended before record {}", self.reader.position());
-                    return Err(self.what.failure(&error).context(ended));
-                }
-            };
-            lines.clear();
-            self.format.add_page(&page, self.what.fields(), &mut lines);
-            self.format.note_breaks(&page, &lines);
-            self.format.print(&lines)?;
-            bar.inc(self.reader.position() - position);
-            self.store_position(self.reader.position()).await?;
-        }
-    }
-
-    async fn next_page(&mut self) -> Result<Option<Vec<v1::StreamRecord>>, ApiError> {
-        // A new read shows that the outage is over, even if no record comes.
-        if self.is_waiting {
-            let start = Start::Seq(self.reader.position());
-            self.what.options.purged_seq = Some(self.reader.purged_seq());
-            self.reader = self.reader.stream().read_with(start, self.what.options).await?;
-            self.is_waiting = false;
-        }
-        self.reader.next_page().await
-    }
-
-    async fn store_position(&mut self, printed: u64) -> anyhow::Result<()> {
-        // Without this, a power cut could keep the position and lose the lines.
-        if self.offset.is_some() && output::goes_to_a_file() {
-            output::sync()?;
-        }
-        if self.offset.is_some() {
-            pipe::await_taken().await?;
-        }
-        self.printed = Some(printed);
-        while let Some(offset) = &mut self.offset {
-            let Err(error) = offset.store(printed).await else { break };
-            if !self.waits_after(&error)? {
-                return Err(self.what.store_failure(&error));
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns whether to try again after this error. Only a follower does, and only while a node runs.
-    fn waits_after(&mut self, error: &ApiError) -> anyhow::Result<bool> {
-        if !self.what.options.follow || !error.is_retryable() && error.reason != Reason::Deadline {
-            return Ok(false);
-        }
-        let stream = self.reader.stream();
-        let mut flags = match (&self.what.consumer, self.what.partition) {
-            (Some(name), _) => format!("--consumer {}", shell_word(name)),
-            (None, Some(_)) => "-n 100".to_owned(),
-            (None, None) => format!("--from {}", self.reader.position()),
-        };
-        if self.what.partition.is_some() {
-            flags = format!("{} {flags}", stream.name().split(':').next().unwrap_or_default());
-        } else if !self.what.is_plain() {
-            let name = self.what.stream.as_deref().unwrap_or(DEFAULT_STREAM);
-            flags = format!("--stream {name} {flags}");
-        }
-        let next_step = format!("start a node, and go on with `tail -f {flags}`");
-        check_reachable(stream.client().addresses(), &next_step)?;
-        // One partition speaks for its topic.
-        if !std::mem::replace(&mut self.is_waiting, true) && self.what.partition.unwrap_or(0) == 0 {
-            output::note(&format!("waiting for the cluster: {}", error.message));
-        }
-        Ok(true)
-    }
+    pipe::await_taken().await
 }

@@ -4,13 +4,14 @@
 use indicatif::ProgressBar;
 use tercet_client::v1::search_request::What;
 use tercet_client::{ApiError, Client, Reason, v1};
+use tercet_lines::{Fields, Form, Forms, TopicPartition};
 use tercet_text::{parse_hex, shortened, show_time};
 
-use super::format::{Fields, Format, TopicPartition};
+use super::format::Format;
 use crate::cli::connect::open;
 use crate::offline::stored_streams::count;
 use crate::output::{self, Failure, read_failure};
-use crate::records::search_args::{Form, Forms, GetArgs, KeyForm, SearchArgs, Searched};
+use crate::records::search_args::{GetArgs, KeyForm, SearchArgs, Searched};
 
 /// The most matches that a step is asked for.
 const STEP_MATCHES: u64 = 1000;
@@ -148,7 +149,7 @@ pub(crate) async fn get(GetArgs { searched, key }: GetArgs, json: bool) -> anyho
     let forms = Forms { key_as: None, ..forms_of(&searched) };
     let (format, mut line) = (Format::new(json, false, forms), Vec::new());
     let partition = TopicPartition { number: partition, count: partition_count };
-    format.add_page(&[record], Fields::OfPartition(partition), &mut line);
+    format.of_lines.add_page(&[record], Fields::OfPartition(partition), &mut line);
     Ok(format.print(&line).map(|()| 0)?)
 }
 
@@ -177,7 +178,7 @@ pub(crate) async fn search(args: SearchArgs, json: bool) -> anyhow::Result<u8> {
                 lines.extend(format!("partition {partition}\toffset {offset}\t{time}\t").bytes());
             }
             let partition = TopicPartition { number: partition, count: partition_count };
-            format.add_page(&[record], Fields::OfPartition(partition), &mut lines);
+            format.of_lines.add_page(&[record], Fields::OfPartition(partition), &mut lines);
             found += 1;
         }
         if !lines.is_empty() {

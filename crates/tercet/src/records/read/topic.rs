@@ -1,27 +1,22 @@
-//! Reads all partitions of a topic. The records that are there come merged by their times, and each partition
-//! keeps its order. New records come as they arrive.
+//! Prints all partitions of a topic, and stores the offsets of its consumer. The client's [`TopicReader`] merges
+//! the records. One partition alone is read as a stream, which shares its pages with other followers.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
-use tercet_client::{Start, StreamHandle, v1};
-use tokio::task::JoinSet;
+use tercet_client::{ApiError, Start, StreamHandle, TopicOffsets, TopicReader, TopicRecord, v1};
 
 use super::format::Format;
-use super::{Printer, Selection};
+use super::outage::Outage;
+use super::stream::{End, Printer};
+use super::{Selection, await_delivered};
 use crate::groups::check_no_members;
-use crate::output::Failure;
+use crate::output::{Failure, read_failure};
 use crate::topics::partitions_of;
 
-/// How often a follower looks for new partitions.
+/// How often the follower of a single partition looks for more.
 const POLL: Duration = Duration::from_secs(2);
-
-/// A partition, with the records that have arrived and are not printed yet.
-struct Partition {
-    printer: Printer,
-    arrived: VecDeque<v1::StreamRecord>,
-    has_ended: bool,
-}
+/// So many records are written at a time, so that the lines of small ones stay in the processor's cache.
+const WRITE_RECORDS: usize = 1024;
 
 pub(super) async fn print(
     topic: &StreamHandle,
@@ -31,169 +26,180 @@ pub(super) async fn print(
     let streams = partitions_of(topic, what.options.local).await?;
     let count = streams.len();
     what.partition_count = count.try_into().ok();
-    let partition = |number: u32| topic.partition(number).with_id(streams[number as usize].id);
     if let Some(name) = &what.consumer {
         check_no_members(topic, name).await.map_err(|why| Failure::new(1, why))?;
     }
+    let open = |number: u32| {
+        let partition = topic.partition(number).with_id(streams[number as usize].id);
+        Printer::open(partition, what.of_partition(topic, number), format)
+    };
     let name = topic.name();
     match (what.partition, what.start) {
         (Some(number), _) if number as usize >= count => {
             let why =
                 format!("the topic {name} has no partition {number}: see tercet topics {name}");
-            return Err(Failure::new(1, why).into());
+            Err(Failure::new(1, why).into())
         }
-        (Some(number), _) => {
-            return open(partition(number), number, &what, format).await?.finish().await;
+        (Some(number), _) => open(number).await?.finish().await,
+        (None, _) if count == 1 && what.options.follow => {
+            follow_from_one(topic, open(0).await?).await
         }
-        (None, Start::Seq(_)) if count > 1 => {
+        (None, _) if count == 1 => open(0).await?.finish().await,
+        (None, Start::Seq(_)) => {
             let why = format!(
                 "{name} has {count} partitions, each with its own offsets: add --partition"
             );
-            return Err(Failure::new(2, why).into());
+            Err(Failure::new(2, why).into())
         }
-        (None, _) => {}
+        (None, _) => TopicPrinter::open(topic, &streams, what, format).await?.finish().await,
     }
-    let mut partitions = Vec::new();
-    // The last records of the topic may be the last ones of any partition.
-    let last = if let (Start::Last(last), None) = (what.start, &what.consumer) {
-        Some(last)
-    } else {
-        None
-    };
-    let limit = what.options.limit.unwrap_or(u64::MAX);
-    what.options.limit.take_if(|_| last.is_some());
-    for number in (0..).take(count) {
-        let printer = open(partition(number), number, &what, format).await?;
-        partitions.push(Partition { printer, arrived: VecDeque::new(), has_ended: false });
-    }
-    print_merged(&mut partitions, last, limit, format).await?;
-    if what.options.follow {
-        let printers = partitions.into_iter().map(|partition| partition.printer).collect();
-        follow(topic, printers, what, format).await?;
-    }
-    Ok(())
 }
 
-async fn open(
-    partition: StreamHandle,
-    number: u32,
-    what: &Selection,
-    format: Format,
-) -> anyhow::Result<Printer> {
-    // The messages need a name that means only this partition.
-    let stream = Some(partition.partition(number).name().to_owned());
-    let what = Selection { stream, partition: Some(number), ..what.clone() };
-    Printer::open(partition, what, format).await
-}
-
-/// Prints up to `limit` records: the first ones, or those of the `last` so many.
-async fn print_merged(
-    partitions: &mut [Partition],
-    last: Option<u64>,
-    mut limit: u64,
-    mut format: Format,
+/// Follows the only partition of a topic, and all partitions once it has more.
+pub(super) async fn follow_from_one(
+    topic: &StreamHandle,
+    mut first: Printer,
 ) -> anyhow::Result<()> {
-    let mut merged = VecDeque::new();
-    while limit > 0 {
-        for partition in &mut *partitions {
-            partition.fill().await?;
-        }
-        let is_done = partitions.iter().all(|partition| partition.has_ended);
-        while last.is_some() || (merged.len() as u64) < limit {
-            let Some(record) = take_earliest(partitions) else { break };
-            merged.push_back(record);
-            if last.is_some_and(|last| merged.len() as u64 > last) {
-                merged.pop_front();
+    let grown = async {
+        loop {
+            tokio::time::sleep(POLL).await;
+            // An error counts as no news: the printer reports an outage.
+            if topic.partition_count().await.is_ok_and(|count| count > 1) {
+                return;
             }
         }
-        if last.is_some() && !is_done {
-            continue;
-        }
-        let (mut lines, mut records) = (Vec::new(), Vec::new());
-        for (at, record) in merged.drain(..).take(usize::try_from(limit).unwrap_or(usize::MAX)) {
-            format.add_page(
-                std::slice::from_ref(&record),
-                partitions[at].printer.what.fields(),
-                &mut lines,
-            );
-            records.push(record);
-        }
-        format.note_breaks(&records, &lines);
-        format.print(&lines)?;
-        limit -= records.len() as u64;
-        for partition in &mut *partitions {
-            partition.store_position().await?;
-        }
-        if is_done {
-            break;
-        }
+    };
+    if first.print_until(grown).await? == End::Done {
+        return Ok(());
     }
-    Ok(())
+    TopicPrinter::after(topic, first).finish().await
 }
 
-/// Returns the earliest record with the number of its partition, unless a page that has not arrived may have an
-/// earlier one.
-fn take_earliest(partitions: &mut [Partition]) -> Option<(usize, v1::StreamRecord)> {
-    let open = partitions.iter().enumerate().filter(|(_, partition)| !partition.has_ended);
-    // `None` is the least time, so a partition without records goes first, and ends the round.
-    let (at, _) = open.min_by_key(|(_, it)| it.arrived.front().map(|record| record.time_ms))?;
-    Some((at, partitions[at].arrived.pop_front()?))
+struct TopicPrinter {
+    topic: StreamHandle,
+    what: Selection,
+    reader: TopicReader,
+    offsets: Option<TopicOffsets>,
+    /// Whether all records that the reader has returned were written out, and for a consumer also taken.
+    is_delivered: bool,
+    format: Format,
+    outage: Outage,
 }
 
-impl Partition {
-    async fn fill(&mut self) -> anyhow::Result<()> {
-        if self.arrived.is_empty() && !self.has_ended {
-            let Printer { reader, what, .. } = &mut self.printer;
-            let page = reader.next_backlog_page().await.map_err(|error| what.failure(&error))?;
-            (self.has_ended, self.arrived) = (page.is_none(), page.unwrap_or_default().into());
+impl TopicPrinter {
+    async fn open(
+        topic: &StreamHandle,
+        streams: &[v1::StreamInfo],
+        what: Selection,
+        format: Format,
+    ) -> anyhow::Result<Self> {
+        let Some(name) = &what.consumer else {
+            let reader = TopicReader::new(topic, streams, what.start, what.options);
+            return Ok(Self::new(topic, what, reader, None, format));
+        };
+        // A consumer that may not store its offsets would repeat its first records at each start.
+        let first = topic.partition(0).with_id(streams[0].id);
+        first.info_for_consumer(name).await.map_err(|error| read_failure(&error))?;
+        let offsets = TopicOffsets::new(topic, streams, name);
+        let reader = offsets.read(what.options);
+        Ok(Self::new(topic, what, reader, Some(offsets), format))
+    }
+
+    /// Goes on where the printer of the first partition has ended. The reader finds the further partitions.
+    fn after(topic: &StreamHandle, first: Printer) -> Self {
+        let Printer { mut what, reader, offset, format, .. } = first;
+        let offsets = offset.map(|offset| TopicOffsets::of_first(topic, offset));
+        let reader = match &offsets {
+            Some(offsets) => offsets.read(what.options),
+            None => {
+                let id = reader.stream().id().expect("a reader knows its stream");
+                let streams = [v1::StreamInfo { id, ..Default::default() }];
+                what.options.purged_seq = Some(reader.purged_seq());
+                TopicReader::new(topic, &streams, Start::Seq(reader.position()), what.options)
+            }
+        };
+        Self::new(topic, what, reader, offsets, format)
+    }
+
+    fn new(
+        topic: &StreamHandle,
+        what: Selection,
+        reader: TopicReader,
+        offsets: Option<TopicOffsets>,
+        format: Format,
+    ) -> Self {
+        let what = what.of_partition(topic, 0);
+        let outage = Outage::default();
+        Self { topic: topic.clone(), what, reader, offsets, is_delivered: false, format, outage }
+    }
+
+    /// Prints all records. A follower ends at Ctrl-C.
+    async fn finish(mut self) -> anyhow::Result<()> {
+        if !self.what.options.follow {
+            return self.run().await;
+        }
+        tokio::select! {
+            failed = self.run() => failed?,
+            _ = tokio::signal::ctrl_c() => {}
+        }
+        if let Some(offsets) = self.offsets.as_mut().filter(|_| self.is_delivered) {
+            offsets.store(&self.reader).await.map_err(|error| self.what.store_failure(&error))?;
         }
         Ok(())
     }
 
-    async fn store_position(&mut self) -> anyhow::Result<()> {
-        let printed = self.arrived.front().map_or(self.printer.reader.position(), |it| it.seq);
-        if self.printer.printed == Some(printed) {
-            return Ok(());
+    async fn run(&mut self) -> anyhow::Result<()> {
+        loop {
+            let page = match self.reader.poll().await {
+                Ok(page) => page,
+                Err(error) if self.waits_after(&error)? => continue,
+                Err(error) => return Err(self.failure(&error)),
+            };
+            self.outage.is_announced = false;
+            self.deliver(page.as_deref().unwrap_or_default()).await?;
+            // The offsets also move across holes, so they are stored even without a record.
+            self.store_offsets().await?;
+            if page.is_none() {
+                return Ok(());
+            }
         }
-        self.printer.store_position(printed).await
     }
-}
 
-/// Follows these partitions from their positions, and those that are added from their beginning.
-pub(super) async fn follow(
-    topic: &StreamHandle,
-    printers: Vec<Printer>,
-    what: Selection,
-    format: Format,
-) -> anyhow::Result<()> {
-    let what = &Selection { start: Start::First, partition_count: None, ..what };
-    let mut followers = JoinSet::new();
-    let mut count = 0;
-    for printer in printers {
-        followers.spawn(printer.finish());
-        count += 1;
+    async fn deliver(&mut self, records: &[TopicRecord]) -> std::io::Result<()> {
+        self.is_delivered = false;
+        let count = self.reader.partition_count();
+        let mut lines = Vec::new();
+        for part in records.chunks(WRITE_RECORDS) {
+            lines.clear();
+            let broken = self.format.of_lines.add_topic_page(part, count, &mut lines);
+            self.format.note_break(broken);
+            self.format.print(&lines)?;
+        }
+        if self.offsets.is_some() && !records.is_empty() {
+            await_delivered().await?;
+        }
+        self.is_delivered = true;
+        Ok(())
     }
-    loop {
-        let added = async {
-            // An error counts as no news: the followers report an outage.
-            if count < topic.partition_count().await.unwrap_or(0)
-                && let Ok(printer) = open(topic.partition(count), count, what, format).await
-            {
-                return Some(printer);
-            }
-            tokio::time::sleep(POLL).await;
-            None
-        };
-        tokio::select! {
-            ended = followers.join_next() => {
-                ended.expect("a topic has a partition")??;
-                // That was Ctrl-C. The others store their offsets, too.
-                return followers.join_all().await.into_iter().collect();
-            }
-            added = added => {
-                count += u32::from(added.is_some());
-                added.into_iter().for_each(|printer| drop(followers.spawn(printer.finish())));
+
+    async fn store_offsets(&mut self) -> anyhow::Result<()> {
+        while let Some(offsets) = &mut self.offsets {
+            let Err(error) = offsets.store(&self.reader).await else { break };
+            if !self.waits_after(&error)? {
+                return Err(self.what.store_failure(&error));
             }
         }
+        Ok(())
+    }
+
+    fn waits_after(&mut self, error: &ApiError) -> anyhow::Result<bool> {
+        self.outage.waits_after(error, self.topic.client(), &self.what, None)
+    }
+
+    /// Converts the error of a read, with the remedy for the partition that it names.
+    fn failure(&self, error: &ApiError) -> anyhow::Error {
+        let suffix = error.stream().and_then(|name| name.split_once(':'));
+        let number = suffix.and_then(|(_, number)| number.parse().ok()).unwrap_or(0);
+        self.what.of_partition(&self.topic, number).failure(error)
     }
 }

@@ -83,6 +83,7 @@ pub(super) fn rows() -> Vec<Row> {
         row("Log/Tail", READ_ALL, &()),
         row("Log/Trim", OPERATE, &message!(TrimRequest { what: v1::Trim::Before(1) })),
         row("Streams/ReadRecords", READ_TOPIC, &message!(ReadRecordsRequest { stream: "a.t" })),
+        row("Streams/ReadTopic", READ_TOPIC, &message!(ReadTopicRequest { topic: "a.t" })),
         row("Streams/ListStreams", READ_SOME, &()),
         row("Streams/GetStream", READ_TOPIC, &message!(GetStreamRequest { stream: "a.t" })),
         row("Streams/ChangeStream", OPERATE_TOPIC, &message!(ChangeStreamRequest { stream: "a.t", change: create })),

@@ -56,6 +56,7 @@ const ROUTES: &[(&str, &str, &str, &str)] = &[
         "positions":[{"stream":"a.t","consumer":"g","next_seq":2}]}"#),
     ("GET /v1/topics", READ_SOME, "", ""),
     ("GET /v1/topics/{topic}", READ_TOPIC, "", ""),
+    ("POST /v1/topics/{topic}/read", READ_TOPIC, "", r#"{"partitions":[{"partition":0}]}"#),
     ("GET /v1/topics/{topic}/search", READ_TOPIC, "?text=hush", ""),
     ("GET /v1/topics/{topic}/partitions", USE_TOPIC, "", ""),
     ("POST /v1/topics/{topic}/partitions", APPEND_TOPIC, "", ""),

@@ -145,3 +145,15 @@ async fn a_live_partition_does_not_wait_for_backlogs_and_starves_none() {
         assert_eq!(counts, expected, "within {bytes_max} bytes");
     }
 }
+
+#[tokio::test]
+async fn each_backlog_is_served_while_the_request_has_room() {
+    // Java's default limits. The records have up to a megabyte, as the batches of librdkafka do.
+    for (count, value_bytes) in [(8, 1000), (8, 900_000), (200, 1000)] {
+        let request = Vec::from_iter((0..count).map(|at| (value_bytes + at, 1 << 20)));
+        let parts = respond(&node(), &mut PartitionOrder::default(), &request, 50 << 20).await;
+        let sizes = Vec::from_iter(parts.iter().map(|part| part.bytes));
+        assert!(sizes.iter().all(|bytes| (1..=1 << 20).contains(bytes)), "{sizes:?}");
+        assert!(sizes.iter().sum::<usize>() <= 2 * READ_BYTES_MAX, "{sizes:?}");
+    }
+}

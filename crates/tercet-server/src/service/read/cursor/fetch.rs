@@ -57,8 +57,19 @@ pub(crate) async fn read_many(
     bytes_max: usize,
     mode: Mode,
 ) -> Result<(Pages, Reservation), ApiError> {
+    read_many_reserving(node, ranges, bytes_max, mode, 0).await
+}
+
+/// Does the same, with a reservation of at least `bytes_min`.
+pub(crate) async fn read_many_reserving(
+    node: &NodeHandle,
+    ranges: &[Range],
+    bytes_max: usize,
+    mode: Mode,
+    bytes_min: usize,
+) -> Result<(Pages, Reservation), ApiError> {
     let command = |reply| DriverCommand::ReadMany { ranges: ranges.to_vec(), bytes_max, reply };
-    ask(node, mode, 0, command).await
+    ask(node, mode, bytes_min, command).await
 }
 
 /// Reads a page, with a reservation of at least `bytes_min`.

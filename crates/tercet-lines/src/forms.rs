@@ -1,21 +1,47 @@
 //! Prints a key or a value in the form that `--key-as` or `--value-as` names.
 
+use clap::{Args, ValueEnum};
 use serde_json::value::RawValue;
 use tercet_text::{read_number, show_hex, show_protobuf, split_schema_id};
 
-use crate::output::shown;
-use crate::records::search_args::Form;
+use crate::format::escaped;
+
+/// The form in which a key or a value is printed.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Form {
+    /// With escapes for line breaks and for bytes that are not text
+    Text,
+    /// A JSON document, on one line
+    Json,
+    /// Two digits for each byte
+    Hex,
+    /// A signed big-endian number of 1, 2, 4 or 8 bytes, as Kafka's serializers write it
+    Number,
+    /// A message of protobuf, with the numbers of its fields
+    Protobuf,
+}
+
+/// The forms that a command prints.
+#[derive(Args, Clone, Copy, Default, Debug)]
+pub struct Forms {
+    /// Print values in this form, after the id of a registry's schema if they have one
+    #[arg(long, value_name = "FORM", ignore_case = true)]
+    pub value_as: Option<Form>,
+    /// Print the key in this form before each value, with a tab between them
+    #[arg(long, value_name = "FORM", ignore_case = true)]
+    pub key_as: Option<Form>,
+}
 
 /// Bytes in a form, on one line.
-pub(super) struct Decoded {
+pub(crate) struct Decoded {
     /// The id in a schema registry's header, which is no part of `text`.
-    pub(super) schema_id: Option<u32>,
+    pub(crate) schema_id: Option<u32>,
     /// If the bytes do not have the form, this says so, and has them as hex.
-    pub(super) text: String,
+    pub(crate) text: String,
 }
 
 impl Decoded {
-    pub(super) fn of(bytes: &[u8], form: Form) -> Self {
+    pub(crate) fn of(bytes: &[u8], form: Form) -> Self {
         let header = split_schema_id(bytes).filter(|_| match form {
             Form::Json | Form::Protobuf => true,
             // A large number of 8 bytes begins like a header.
@@ -24,7 +50,7 @@ impl Decoded {
         });
         let (schema_id, data) = header.map_or((None, bytes), |(id, data)| (Some(id), data));
         let text = match form {
-            Form::Text => Ok(String::from_utf8_lossy(&shown(data)).into_owned()),
+            Form::Text => Ok(escaped(data)),
             // All bytes are shown, so that `--key-as hex` takes what it has printed.
             Form::Hex => Ok(show_hex(bytes)),
             Form::Json => one_line(data).ok_or("JSON"),

@@ -13,7 +13,7 @@ use tercet_replica::unescape_value;
 use tercet_streams::PARTITIONS_MAX;
 use tercet_text::{parse_time, shortened, suspect_millis};
 
-use super::format::TopicPartition;
+use crate::format::TopicPartition;
 
 /// Returns the record of a line and its partition, or else the cause and the remedy.
 pub(crate) fn parse_record(line: &str) -> Result<(v1::NewRecord, Option<TopicPartition>), String> {
@@ -153,7 +153,7 @@ fn header(raw: &RawValue) -> Result<v1::Header, String> {
     Ok(v1::Header { name, value: bytes(value, "value")? })
 }
 
-/// Undoes [`super::value_to_json`].
+/// Undoes [`crate::value_to_json`].
 fn bytes(raw: Option<&RawValue>, name: &str) -> Result<Option<Bytes>, String> {
     let Some(Binary { base64, escaped }) = raw.and_then(|raw| object(raw.get(), "").ok()) else {
         return Ok(field::<String>(raw, name, BYTES)?.map(Bytes::from));
@@ -180,12 +180,11 @@ const BYTES: &str =
 
 #[cfg(test)]
 mod tests {
-    use tercet_testkit::Random;
+    use tercet_raft::Random;
     use tercet_text::visible_json;
 
-    use super::super::format::{Fields, Format};
     use super::*;
-    use crate::records::search_args::{Form, Forms};
+    use crate::{Fields, Form, Forms, LineFormat, Style};
 
     fn index(random: &mut Random, count: usize) -> usize {
         usize::try_from(random.below(count as u64)).unwrap()
@@ -227,7 +226,11 @@ mod tests {
         let all = [Form::Text, Form::Json, Form::Hex, Form::Number, Form::Protobuf];
         let mut form = || (random.below(3) == 0).then(|| pick(random, &all));
         let (forms, mut line) = (Forms { key_as: form(), value_as: form() }, Vec::new());
-        Format::new(true, false, forms).add_page(std::slice::from_ref(&record), fields, &mut line);
+        LineFormat { style: Style::Json, forms }.add_page(
+            std::slice::from_ref(&record),
+            fields,
+            &mut line,
+        );
         assert_eq!(line.pop(), Some(b'\n'));
         let v1::StreamRecord { value, key, headers, .. } = record;
         let record = v1::NewRecord { value, key, headers, time_ms: Some(time_ms) };
