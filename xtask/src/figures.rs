@@ -1,6 +1,7 @@
 //! Generates the published comparisons from `bench/results`: the tables and the chart of
 //! docs/reference/performance.md, and the headline tables of the README.
 
+mod interfaces;
 mod kafka;
 
 use std::fs;
@@ -45,6 +46,8 @@ fn the_published_figures_are_current() {
     let results = serde_json::from_str(&read("bench/results/compare.json").unwrap()).unwrap();
     let kafka: kafka::Report =
         serde_json::from_str(&read("bench/results/kafka.json").unwrap()).unwrap();
+    let interfaces: interfaces::Report =
+        serde_json::from_str(&read("bench/results/interfaces.json").unwrap()).unwrap();
     let page = |name: &'static str, tables: &[(&str, String)]| {
         let mut text = read(name).unwrap();
         for (marker, table) in tables {
@@ -57,7 +60,11 @@ fn the_published_figures_are_current() {
     for (name, current) in [
         page(
             "docs/reference/performance.md",
-            &[("comparison", performance_table(&results)), ("kafka", kafka.performance_table())],
+            &[
+                ("comparison", performance_table(&results)),
+                ("kafka", kafka.performance_table()),
+                ("interfaces", interfaces.performance_table()),
+            ],
         ),
         page(
             "README.md",

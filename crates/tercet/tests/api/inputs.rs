@@ -12,6 +12,7 @@ use bytes::Bytes;
 use tercet_client::{ApiError, Reason, SubmitOptions};
 use tercet_testkit::{Cluster, Random};
 
+use super::foreign::expect_of;
 use crate::{PATIENCE, TERCET, on_three, on_three_with};
 
 const MIB: usize = 1 << 20;
@@ -431,6 +432,27 @@ fn requests_are_idempotent_and_conditional() {
         ensure!(conflict.err().and_then(|error| error.next_seq) == Some(3), "which is next");
         let records = cluster.run(client.read(1, 10))?;
         ensure!(records.len() == 2, "{records:?}");
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
+fn each_signal_ends_standard_input_with_the_count_of_its_lines() {
+    on_three("each_signal_ends_standard_input_with_the_count_of_its_lines", 1, |cluster, _| {
+        for (signal, code) in [("HUP", 129), ("INT", 130), ("TERM", 143)] {
+            let script = format!(
+                "mkfifo {signal}; env --default-signal {TERCET} submit --stream {signal} - <{signal} & \
+                 exec 3>{signal}; printf 'a\\nb\\ncut' >&3; \
+                 for _ in $(seq 1000); do tercet read {signal} 2>/dev/null | grep -q b && break; sleep 0.05; done; \
+                 kill -{signal} $!; wait $!"
+            );
+            let said = format!(
+                "[...]error: stopped by SIG{signal}\n2 lines were acknowledged (records 1 to 2): go on with \
+                 line 3\n[exit {code}]"
+            );
+            expect_of(cluster, &[(&script, &said)])?;
+        }
         Ok(())
     });
 }

@@ -130,10 +130,13 @@ fn a_long_read_outlives_its_nodes_and_ends_where_the_topic_ended() {
 #[ignore = "run by cargo xtask test"]
 fn a_reader_of_a_topic_skips_nothing_in_silence() {
     with_client("a_reader_of_a_topic_skips_nothing_in_silence", async |client| {
-        let topic = create(client, 2).await?;
+        let topic = client.stream("t");
+        let mut settings = StreamSettings::default();
+        settings.partitions = Some(2);
+        settings.compaction =
+            Some(Compaction { tombstone_retention_ms: Some(0), ..Compaction::default() });
+        topic.create_with(settings).await?;
         let second = topic.partition(1);
-        let briefly = Compaction { tombstone_retention_ms: Some(0), ..Compaction::default() };
-        topic.configure_compaction(briefly, Default::default()).await?;
         second.append([set("a", "1")]).await?;
         let follow = async || topic.read_topic(Start::End, options(None, true)).await;
 
