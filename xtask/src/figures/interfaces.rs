@@ -37,8 +37,10 @@ impl Report {
             let wide = rows.iter().filter(|it| it.partitions >= 1000).map(|it| it.ratio);
             let baselines = BTreeSet::from_iter(rows.iter().map(|it| program_of(&it.baseline)));
             let cells = [range(narrow), range(wide), Vec::from_iter(baselines).join(", ")];
-            let label =
-                if work.starts_with("tercet ") { format!("`{work}`") } else { work.to_owned() };
+            let label = match work.strip_prefix("tercet ") {
+                Some(command) => format!("`{command}`"),
+                None => work.to_owned(),
+            };
             table += &row(&label, cells.into_iter());
         }
         table
