@@ -22,8 +22,8 @@ use crate::v1::streams_client::StreamsClient;
 
 /// The number of bytes of one answer that may arrive before they are read.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-/// The same for all answers of a connection: the most that HTTP/2 allows. With less, a few readers
-/// whose records the program does not take would stop all other calls.
+/// The same for all answers of a connection: the most that HTTP/2 allows. A few unread answers
+/// could fill a smaller window, and stall all other calls.
 const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 /// The maximum length of an HTTP/2 frame that the client accepts. With the default of 16 KiB, a
 /// long answer would cost a system call and a wake-up for each frame.

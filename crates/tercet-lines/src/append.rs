@@ -97,7 +97,7 @@ pub struct Appender<'a> {
     syntax: Syntax,
     /// The number of partitions among which the keys are spread, if that is known.
     partitions: Option<u32>,
-    /// What it has appended so far.
+    /// The lines that it has appended so far.
     pub acknowledged: Acknowledged,
 }
 

@@ -33,7 +33,7 @@ pub struct TopicPartition {
     pub count: Option<u32>,
 }
 
-/// What a line has of its record.
+/// The way in which a line shows its record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Style {
     /// A JSON object with its [`Fields`].
@@ -47,7 +47,7 @@ pub enum Style {
 /// The way in which records are printed, one on each line.
 #[derive(Clone, Copy, Debug)]
 pub struct LineFormat {
-    /// What each line has.
+    /// The style of all lines.
     pub style: Style,
     /// The forms that the user has asked for.
     pub forms: Forms,
@@ -200,7 +200,7 @@ struct JsonHeader<'a> {
     value: Option<JsonBytes<'a>>,
 }
 
-/// Bytes in JSON. Those that are not text have two forms: that of the HTTP API, and that of `values.log`.
+/// Bytes in JSON. Binary data has two forms: that of the HTTP API, and that of `values.log`.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum JsonBytes<'a> {

@@ -1,5 +1,5 @@
 //! Standard input as batches of records. A thread reads and parses the next lines while the last
-//! ones are on their way to the cluster.
+//! ones are in flight.
 
 use std::io::{self, BufReader, Read};
 use std::time::{Duration, Instant};

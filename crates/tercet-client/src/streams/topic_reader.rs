@@ -47,7 +47,7 @@ pub struct TopicRecord {
     pub record: v1::StreamRecord,
 }
 
-/// The records of all partitions of a topic. Those that are there when it begins come merged by their times, and
+/// The records of all partitions of a topic. The records that exist at its start are merged by their times, and
 /// each partition keeps its order. [`StreamHandle::read_topic`] returns it.
 ///
 /// It holds about 64 MiB, or one record of each partition if that is more. Its calls can be cancelled, as in
@@ -165,7 +165,7 @@ impl TopicReader {
     async fn fetch_backlog(&mut self) -> Result<(), ApiError> {
         while self.partitions.iter().any(Partition::is_dry) {
             let share = self.share_bytes();
-            // Those that will soon be dry come along. Each would otherwise need a request of its own.
+            // Partitions with few records left join the request. Each would soon need one of its own.
             let is_wanted =
                 |partition: &Partition| partition.lacks_backlog() && partition.memory() < share / 2;
             self.fetch(is_wanted, self.options.follow.then_some(Duration::ZERO)).await?;

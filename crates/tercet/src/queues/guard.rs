@@ -34,7 +34,7 @@ use tokio::signal::unix::{SignalKind, signal};
 pub(crate) const NAME: &str = "tercet-guard";
 /// A variable with a random value for each run. The program passes it on to all that it starts.
 const MARK: &str = "TERCET_JOB_RUN";
-/// What the guard sends.
+/// The two messages of the guard.
 const TERMINATED: u8 = b'T';
 const ALONE: u8 = b'A';
 

@@ -78,7 +78,7 @@ pub(crate) struct PartitionPage {
     pub(crate) end_seq: u64,
 }
 
-/// What the catalog says of a request.
+/// The result of comparing a request with the catalog.
 struct Survey {
     /// The ids of all partitions of the topic.
     ids: Vec<u64>,

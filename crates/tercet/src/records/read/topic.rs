@@ -15,7 +15,7 @@ use crate::topics::partitions_of;
 
 /// How often the follower of a single partition looks for more.
 const POLL: Duration = Duration::from_secs(2);
-/// So many records are written at a time, so that the lines of small ones stay in the processor's cache.
+/// The most records in one write. The lines of small records then stay in the processor's cache.
 const WRITE_RECORDS: usize = 1024;
 
 pub(super) async fn print(
