@@ -68,6 +68,27 @@ fn a_retry_reaches_only_its_queue_and_only_its_job() {
 
 #[test]
 #[ignore = "run by cargo xtask test"]
+fn a_retry_takes_a_job_that_has_just_died() {
+    on_three("a_retry_takes_a_job_that_has_just_died", 1, |cluster, _| {
+        let client = cluster.client();
+        let queue = client.queue("q");
+        cluster.run(client.stream("jobs").append(["a", "b", "c"]))?;
+        cluster.run(queue.create("jobs"))?;
+        // The leader pauses after each letter, so the later jobs wait for theirs.
+        for _ in 0..5 {
+            for job in cluster.run(queue.acquire(3, PATIENCE))? {
+                cluster.run(job.reject())?;
+            }
+            cluster.run(queue.retry_dead_letters())?;
+            let info = cluster.run(queue.info())?;
+            ensure!((info.dead, info.waiting) == (0, 3), "{info:?}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "run by cargo xtask test"]
 fn a_rejected_job_does_not_keep_the_disks_full() {
     on_small_disks("a_rejected_job_does_not_keep_the_disks_full", |cluster| {
         cluster.start_all()?;

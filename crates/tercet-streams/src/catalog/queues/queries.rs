@@ -154,6 +154,11 @@ impl<'a> QueueInfo<'a> {
         self.row.totals.dead.saturating_sub(self.row.totals.retried)
     }
 
+    /// Returns the number of jobs that have ever died, with those that wait for their dead letters.
+    pub const fn deaths(&self) -> u64 {
+        self.row.totals.dead + self.row.jobs.dead
+    }
+
     /// Returns whether it has dead jobs that wait for their dead letters.
     pub const fn has_dead_jobs(&self) -> bool {
         self.row.jobs.dead > 0
