@@ -7,9 +7,11 @@ import { target } from '../../web/console/nodes.js'
 
 const [address, name, since] = process.argv.slice(2)
 
+const headers = { 'content-type': 'application/json' }
 const oneNode = {
-  async ask(path, params) {
-    const response = await fetch(`http://${address}/${target(path, params)}`)
+  async ask(path, params, signal, method, body) {
+    const options = { signal, method, body: JSON.stringify(body) }
+    const response = await fetch(`http://${address}/${target(path, params)}`, { ...options, headers })
     if (!response.ok) throw new Error(await response.text())
     return { body: await response.json() }
   },

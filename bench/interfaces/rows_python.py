@@ -23,8 +23,6 @@ from stage import PATIENCE, Stage, rows, side
 from workload import Shape
 
 WRITERS = 64
-# An atomic request reaches no more partitions.
-PARTITIONS_OF_BATCH = 100
 JOBS_OF_BATCH = 100
 
 
@@ -101,11 +99,7 @@ def append_batches(stage: Stage) -> None:
 def append_keyed_batches(stage: Stage) -> None:
     workload = stage.workload
     name = stage.new_topic()
-    pairs = list(zip(workload.keys, workload.values))
-    if workload.shape.partitions > PARTITIONS_OF_BATCH:
-        batches = workload.batches(pairs, PARTITIONS_OF_BATCH)
-    else:
-        batches = workload.batches(pairs)
+    batches = workload.batches(list(zip(workload.keys, workload.values)))
     with connected(stage, name) as client, stage.timed():
         topic = client.topic(name)
         for batch in batches:
@@ -236,7 +230,7 @@ ROWS = [
     *rows(read_topic, kafka_reads, TOPIC, WIDE_TOPIC),
     *rows(consume_pages, kafka_consumes, SMALL, TOPIC, WIDE_TOPIC),
     *rows(append_batches, kafka_writes, SMALL, SMALL_BINARY, LARGE, LARGE_BINARY),
-    *rows(append_keyed_batches, kafka_writes, TOPIC, Shape(30_000, partitions=1000)),
+    *rows(append_keyed_batches, kafka_writes, TOPIC, WIDE_TOPIC),
     *rows(append_each, bare_http_appends, SINGLES, LARGE_SINGLES),
     *rows(append_in_threads, append_in_tasks, Shape(2_000)),
     *rows(work_on_jobs, bare_http_jobs, SINGLES),

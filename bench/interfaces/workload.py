@@ -66,9 +66,9 @@ class Workload:
             return self.values
         return [key + b"\t" + value for key, value in zip(self.keys, self.values)]
 
-    def batches[T](self, items: list[T], records_max: int = 10_000) -> list[list[T]]:
+    def batches[T](self, items: list[T]) -> list[list[T]]:
         """Cuts one item for each record as librdkafka does: after 10,000 records or 1 MB."""
-        step = min(records_max, 1_000_000 // self.value_bytes)
+        step = min(10_000, 1_000_000 // self.value_bytes)
         return [items[start : start + step] for start in range(0, len(items), step)]
 
     def split(self, output: bytes) -> list[bytes]:

@@ -20,10 +20,13 @@ use crate::load::fill;
 use crate::output::{Cell, Table, note, ratio};
 use crate::pulse::longest_pause;
 use crate::relay::{Link, relay};
+use crate::small_disk::SmallDisk;
 use crate::{cluster, started};
 
 /// The time in which a slow cluster must find a stable leader, and for which it is watched then.
 const STABLE: Duration = Duration::from_secs(20);
+/// The size of a disk that is to be filled or corrupted.
+const DISK_BYTES: u64 = 400 << 20;
 
 fn ms(time: Duration) -> Cell {
     usize::try_from(time.as_millis()).unwrap_or(usize::MAX).into()
@@ -202,31 +205,11 @@ pub(crate) fn stalled_leader(program: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A small file system with ext4 in a file. It is unmounted when this is dropped.
-struct SmallDisk(std::path::PathBuf);
-
-impl SmallDisk {
-    fn at(path: &Path) -> anyhow::Result<Self> {
-        let image = path.with_extension("img");
-        File::create(&image)?.set_len(400 << 20)?;
-        std::fs::create_dir_all(path)?;
-        let made = Command::new("mkfs.ext4").args(["-q", "-m0"]).arg(&image).status()?.success()
-            && Command::new("mount").arg("-oloop").arg(&image).arg(path).status()?.success();
-        ensure!(made, "a small disk cannot be mounted: be root");
-        Ok(Self(path.to_owned()))
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        let _ = Command::new("umount").arg("-l").arg(&self.0).status();
-    }
-}
-
 pub(crate) fn full_disks(program: &Path) -> anyhow::Result<()> {
     let mut cluster = cluster(program, 3)?;
-    let _disks =
-        (1..=3).map(|id| SmallDisk::at(&cluster.data(id))).collect::<anyhow::Result<Vec<_>>>()?;
+    let _disks = (1..=3)
+        .map(|id| SmallDisk::at(&cluster.data(id), DISK_BYTES))
+        .collect::<anyhow::Result<Vec<_>>>()?;
     started(&mut cluster)?;
     let (client, mut times) = (cluster.client(), Vec::new());
     for _ in 0..3 {
@@ -251,7 +234,7 @@ pub(crate) fn scrub(program: &Path) -> anyhow::Result<()> {
     let arguments = ["--segment", "8MiB"].map(str::to_owned).into();
     let mut cluster =
         Cluster::new(program, Options { arguments, ..Options::three("tercet-bench scrub") })?;
-    let _disk = SmallDisk::at(&cluster.data(1))?;
+    let _disk = SmallDisk::at(&cluster.data(1), DISK_BYTES)?;
     started(&mut cluster)?;
     // Some machines evict idle pages. The thread ends when its sender is dropped.
     let (wal, (_warming, stopped)) = (cluster.data(1).join("wal"), mpsc::channel::<()>());

@@ -9,6 +9,7 @@ mod aged;
 mod bad_days;
 mod compaction;
 mod crowds;
+mod expiring;
 mod kafka_failover;
 mod kafka_groups;
 mod kafka_transactions;
@@ -16,6 +17,7 @@ mod load;
 mod output;
 mod pulse;
 mod relay;
+mod small_disk;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -68,6 +70,8 @@ enum Figure {
     StalledLeader,
     /// Time from a trim of full disks until a submit is acknowledged
     FullDisks,
+    /// A steady load of which 95 % expires, on disks of 1.5 times the live bytes; it needs root and 5 GiB
+    Expiring,
     /// Bits flipped beneath cached segments that one pass of the scrubber finds; it needs root
     Scrub,
     /// Latency of one client and failover, next to those of the program in `--against`
@@ -109,6 +113,7 @@ fn main() -> anyhow::Result<()> {
             Figure::ThinLink => bad_days::thin_link(&program)?,
             Figure::StalledLeader => bad_days::stalled_leader(&program)?,
             Figure::FullDisks => bad_days::full_disks(&program)?,
+            Figure::Expiring => expiring::steady(&program)?,
             Figure::Scrub => bad_days::scrub(&program)?,
             Figure::Against => {
                 let other = against.as_deref().context("name the other program with --against")?;

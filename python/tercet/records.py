@@ -71,6 +71,20 @@ class NewRecord:
     headers: Headers | None = None
     time: datetime | None = None
 
+    def __init__(
+        self,
+        value: Data | None,
+        key: Data | None = None,
+        headers: Headers | None = None,
+        time: datetime | None = None,
+    ) -> None:
+        # The generated method of a frozen class takes more than twice as long.
+        fields = self.__dict__
+        fields["value"] = value
+        fields["key"] = key
+        fields["headers"] = headers
+        fields["time"] = time
+
 
 Values = Data | NewRecord | None | Iterable[Data | NewRecord | None]
 """One value or record, or a batch of them."""
@@ -128,7 +142,8 @@ def encode(
         if value is None:
             pieces += (opening, b"null", fields, b"}")
         else:
-            text = b2a_base64(to_bytes("a value", value), newline=False)
+            data = value if type(value) is bytes else to_bytes("a value", value)
+            text = b2a_base64(data, newline=False)
             pieces += (opening, b'{"base64":"', text, b'"}', fields, b"}")
         opening = b',{"value":'
     pieces.append(b"]")
@@ -181,7 +196,8 @@ def to_bytes(what: str, data: object) -> bytes:
 
 
 def _encode_key(key: Data) -> bytes:
-    return b',"key":' + _encode_data("a key", key)
+    data = key if type(key) is bytes else to_bytes("a key", key)
+    return b',"key":{"base64":"%b"}' % b2a_base64(data, newline=False)
 
 
 def _encode_headers(headers: Headers) -> bytes:

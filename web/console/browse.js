@@ -1,13 +1,15 @@
 /** A topic that is open: reads its figures and its records, all of one history. */
 import { LOCAL, endOf, getTopic, identityOf, pathOf, read } from './api.js'
-import { TopicReader, queued } from './merge.js'
+import { TopicReader } from './merge.js'
 import { Failure, pause } from './nodes.js'
 import { isSearch } from './place.js'
 import { Search } from './search.js'
+import { together } from './together.js'
 /** @import { Page, Stream, Topic } from './api.js' */
 /** @import { Bounds, Excerpt } from './merge.js' */
 /** @import { Nodes, Params } from './nodes.js' */
 /** @import { Place } from './place.js' */
+/** @import { Pages, Wanted } from './together.js' */
 
 /** The pauses between two reads while following, and after a failure, in milliseconds. */
 const FOLLOW_EVERY = 500
@@ -44,9 +46,11 @@ export class OpenTopic {
 
   /**
    * Two restores of one backup have the same generation, and only its id tells them apart.
-   * @param {string | undefined} generationId
+   * @param {{generation?: string, generationId?: string}} answer
    */
-  #checkLog(generationId) {
+  #checkLog({ generation, generationId }) {
+    this.#generation ??= generation
+    if (generation && generation !== this.#generation) throw new Failure('', 409, 'WRONG_CLUSTER')
     this.#generationId ??= generationId
     if (generationId && generationId !== this.#generationId) throw new Failure('', 409, 'WRONG_CLUSTER')
   }
@@ -59,9 +63,7 @@ export class OpenTopic {
     const { body, generation, generationId } = await getTopic(this.#nodes, this.#name, signal)
     signal.throwIfAborted()
     const { id } = body.partitions[0]
-    if (generation && generation !== (this.#generation ??= generation))
-      throw new Failure('', 409, 'WRONG_CLUSTER')
-    this.#checkLog(generationId)
+    this.#checkLog({ generation, generationId })
     if (id !== (this.#partitions[0]?.id ?? id)) throw new Failure('', 409, 'RECREATED')
     // A node that lags may not know the latest partitions.
     Object.assign(this.#partitions, body.partitions)
@@ -79,7 +81,7 @@ export class OpenTopic {
    */
   async *read(place, signal, resumes) {
     const { partition, from, before, follow } = place
-    const reader = new TopicReader((partition, params) => this.#page(partition, params, signal))
+    const reader = new TopicReader(this.#pageReader(signal))
     if (!resumes) this.#search = undefined
     /** @type {(Excerpt & {isBehind?: boolean}) | null} */
     let excerpt = null
@@ -153,7 +155,7 @@ export class OpenTopic {
    * @param {AbortSignal} signal
    */
   async seek(partition, since, signal) {
-    const read = queued((partition, params) => this.#page(partition, params, signal))
+    const read = this.#pageReader(signal)
     const pages = await Promise.all(
       (await this.#bounds(partition, signal)).map(({ partition, end, greatest = since }) =>
         greatest < since ? { next_seq: end, end_seq: end } : read(partition, { since, limit: 0 }),
@@ -181,6 +183,34 @@ export class OpenTopic {
     return [all[only]]
   }
 
+  /** @param {AbortSignal} signal */
+  #pageReader(signal) {
+    return together(
+      (partition, params) => this.#page(partition, params, signal),
+      (wanted, limit) => this.#pages(wanted, limit, signal),
+    )
+  }
+
+  /**
+   * @param {Wanted[]} wanted
+   * @param {number} limit
+   * @param {AbortSignal} signal
+   * @returns {Promise<Pages>}
+   */
+  async #pages(wanted, limit, signal) {
+    const partitions = wanted.map(({ partition, params }) => ({
+      partition,
+      from: params.from,
+      since_ms: params.since,
+      stream_id: this.#partitions[partition].id,
+    }))
+    const path = `${pathOf('topics', this.#name)}/read`
+    const answer = await this.#nodes.ask(path, { ...LOCAL, limit }, signal, 'POST', { partitions })
+    this.#checkLog(answer)
+    for (const page of answer.body.pages) dropCopies(page)
+    return answer.body
+  }
+
   /**
    * @param {number} partition
    * @param {Params} params
@@ -195,9 +225,16 @@ export class OpenTopic {
       { ...pinned, ...params },
       signal,
     )
-    this.#checkLog(generationId)
-    // The node sends a JSON value twice.
-    for (const record of body.records) delete record.json
+    this.#checkLog({ generationId })
+    dropCopies(body)
     return body
   }
+}
+
+/**
+ * The node sends a JSON value twice.
+ * @param {{records: {json?: unknown}[]}} page
+ */
+function dropCopies({ records }) {
+  for (const record of records) delete record.json
 }

@@ -24,9 +24,6 @@ import { Reader, SHOWN_MAX, empty, isFull } from './reader.js'
  * @typedef {{ranges: Range[], records: TopicRecord[], search?: Progress, named?: TopicRecord}} Excerpt
  */
 
-/** How many requests run at once. All tabs of a browser share six connections to a host. */
-const AT_ONCE = 3
-
 export class TopicReader {
   #read
 
@@ -116,12 +113,13 @@ export class TopicReader {
   }
 
   /**
-   * Returns a reader for each partition. They share the connections, and the memory of a page.
+   * Returns a reader for each partition. They share the memory of a page.
    * @param {Bounds[]} bounds
    */
   #readers(bounds) {
-    const read = queued(this.#read)
-    return bounds.map(({ partition }) => new Reader(params => read(partition, params), 1 / bounds.length))
+    return bounds.map(
+      ({ partition }) => new Reader(params => this.#read(partition, params), 1 / bounds.length),
+    )
   }
 }
 
@@ -164,21 +162,4 @@ function merged(bounds, stretches, direction) {
       : { partition, from: left ? left + 1 : from, to }
   })
   return { ranges, records: direction > 0 ? records : records.reverse() }
-}
-
-/**
- * Lets calls take turns.
- * @param {(partition: number, params: Params) => Promise<Page>} read
- * @returns {typeof read}
- */
-export function queued(read) {
-  /** @type {Promise<unknown>[]} */
-  const lanes = []
-  let calls = 0
-  return (partition, params) => {
-    const lane = calls++ % AT_ONCE
-    const answer = Promise.resolve(lanes[lane]).then(() => read(partition, params))
-    lanes[lane] = answer.catch(() => {})
-    return answer
-  }
 }

@@ -114,9 +114,11 @@ export class Nodes {
    * @param {string} path
    * @param {Params} params
    * @param {AbortSignal} signal
+   * @param {object} [body] is sent as JSON
    */
-  ask(path, params, signal, method = 'GET') {
-    return this.#round(target(path, params), signal, { method }, [])
+  ask(path, params, signal, method = 'GET', body = undefined) {
+    const content = body && { headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) }
+    return this.#round(target(path, params), signal, { method, ...content }, [])
   }
 
   /**

@@ -36,9 +36,12 @@ export class Reader {
     for (let stretch = empty(from); ;) {
       const page = await this.#readFrom(stretch.to, SHOWN_MAX)
       if (page.first_seq > stretch.to) stretch = empty(page.first_seq)
+      let characters = sum(stretch.records, weight)
       for (const record of page.records) {
         stretch.to = record.seq + 1
-        if (stretch.records.push(record) && isFull(stretch.records, this.#share))
+        stretch.records.push(record)
+        characters += weight(record)
+        if (fills(stretch.records.length, characters, this.#share))
           return { ...stretch, isCut: stretch.to < page.end_seq }
       }
       stretch.to = Math.max(stretch.to, page.next_seq)
@@ -66,9 +69,12 @@ export class Reader {
         continue
       }
       const records = page.records.filter(({ seq }) => seq < stretch.from)
+      let characters = sum(stretch.records, weight)
       for (const record of records.reverse()) {
         stretch.from = record.seq
-        if (stretch.records.unshift(record) && isFull(stretch.records, this.#share))
+        stretch.records.unshift(record)
+        characters += weight(record)
+        if (fills(stretch.records.length, characters, this.#share))
           return { ...stretch, isCut: stretch.from > first }
       }
       stretch.from = Math.min(stretch.from, Math.max(from, first))
@@ -106,8 +112,12 @@ export const weight = record =>
   partsOf(record).reduce((sum, part) => sum + (typeof part === 'string' ? part : part.base64).length, 0)
 
 /**
- * Returns whether records fill a page, or that part of its characters.
- * @param {StreamRecord[]} records
+ * Returns whether so many records fill a page, or that share of its characters.
+ * @param {number} count
+ * @param {number} characters
+ * @param {number} share
  */
-export const isFull = (records, share = 1) =>
-  records.length >= SHOWN_MAX || sum(records, weight) >= SHOWN_CHARACTERS * share
+const fills = (count, characters, share) => count >= SHOWN_MAX || characters >= SHOWN_CHARACTERS * share
+
+/** @param {StreamRecord[]} records */
+export const isFull = records => fills(records.length, sum(records, weight), 1)

@@ -236,7 +236,7 @@ test('the latest page of a thousand partitions reads only those that it can have
   for (const timeOf of [(partition, seq) => seq * 1000 + ((partition * 7) % 1000), (_, seq) => seq]) {
     const topic = new Served(range(0, 1000).map(partition => recordsOf(1, 4, seq => timeOf(partition, seq))))
     const { bounds } = topic
-    const reader = new TopicReader((partition, { from }) => {
+    const reader = new TopicReader(async (partition, { from }) => {
       topic.requests++
       return { records: topic.partitions[partition].slice(from - 1), next_seq: 4, first_seq: 1, end_seq: 4 }
     })

@@ -19,11 +19,11 @@ use rustix::event::{PollFd, PollFlags, poll};
 use tercet_load::SampleSink;
 
 use crate::System;
-use crate::load::{Kind, Load, Run, Sample, VALUE};
+use crate::load::{Kind, Load, Run, Sample};
 use crate::peers::Peer;
 
-/// The size of a record on the wire to followers and on disk: sequence number, checksum, value.
-const RECORD: usize = 16 + VALUE;
+/// The bytes before a value on the wire to followers and on disk: sequence number and checksum.
+const RECORD_HEAD: usize = 16;
 /// The size of a file in bytes. Writing starts again at the beginning when the file is full.
 const FILE: u64 = 256 << 20;
 /// The size of the answer to one value.
@@ -37,6 +37,9 @@ pub(crate) struct Args {
     /// The file that it writes
     #[arg(long)]
     file: PathBuf,
+    /// The size of each value in bytes
+    #[arg(long)]
+    value_bytes: usize,
     /// The ports of the followers, if this process leads
     #[arg(long)]
     follower: Vec<u16>,
@@ -48,9 +51,9 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let mut log = Log::new(&args.file)?;
     if args.follower.is_empty() {
         let (stream, _) = TcpListener::bind(("127.0.0.1", args.port))?.accept()?;
-        follow(stream, &mut log)
+        follow(stream, &mut log, args.value_bytes)
     } else {
-        Leader::new(args.port, log, &args.follower)?.lead()
+        Leader::new(args, log)?.lead()
     }
 }
 
@@ -83,16 +86,17 @@ impl Log {
 
 /// Receives batches (length, last number, records), writes them, and answers each with its last
 /// number.
-fn follow(mut stream: TcpStream, log: &mut Log) -> anyhow::Result<()> {
+fn follow(mut stream: TcpStream, log: &mut Log, value_bytes: usize) -> anyhow::Result<()> {
     stream.set_nodelay(true)?;
     let (mut head, mut batch) = ([0; 16], Vec::new());
     while stream.read_exact(&mut head).is_ok() {
         let (length, last) = head.split_at(8);
         batch.resize(usize::try_from(u64::from_le_bytes(length.try_into()?))?, 0);
         stream.read_exact(&mut batch)?;
-        for record in batch.chunks(RECORD) {
+        for record in batch.chunks(RECORD_HEAD + value_bytes) {
             let sum = u32::from_le_bytes(record[8..12].try_into()?);
-            ensure!(sum == crc32c::crc32c(&record[16..]), "a record was damaged on its way");
+            let value = &record[RECORD_HEAD..];
+            ensure!(sum == crc32c::crc32c(value), "a record was damaged on its way");
         }
         log.append(&batch)?;
         stream.write_all(last)?;
@@ -169,6 +173,7 @@ fn ready<'a>(
 struct Leader {
     listener: TcpListener,
     log: Log,
+    value_bytes: usize,
     followers: Vec<Connection>,
     /// The last number that each follower has on disk.
     durable: Vec<u64>,
@@ -181,7 +186,7 @@ struct Leader {
 }
 
 impl Leader {
-    fn new(port: u16, log: Log, followers: &[u16]) -> anyhow::Result<Self> {
+    fn new(args: &Args, log: Log) -> anyhow::Result<Self> {
         let connect = |port: &u16| -> anyhow::Result<Connection> {
             let begun = Instant::now();
             loop {
@@ -194,12 +199,13 @@ impl Leader {
                 }
             }
         };
-        let followers: Vec<_> = followers.iter().map(connect).collect::<anyhow::Result<_>>()?;
-        let listener = TcpListener::bind(("127.0.0.1", port))?;
+        let followers: Vec<_> = args.follower.iter().map(connect).collect::<anyhow::Result<_>>()?;
+        let listener = TcpListener::bind(("127.0.0.1", args.port))?;
         listener.set_nonblocking(true)?;
         Ok(Self {
             listener,
             log,
+            value_bytes: args.value_bytes,
             durable: vec![0; followers.len()],
             followers,
             clients: Vec::new(),
@@ -253,8 +259,8 @@ impl Leader {
     fn take(&mut self, client: usize) {
         let connection = &mut self.clients[client];
         connection.fill();
-        let whole = connection.read.len() / VALUE * VALUE;
-        for value in connection.read.as_chunks::<VALUE>().0 {
+        let whole = connection.read.len() / self.value_bytes * self.value_bytes;
+        for value in connection.read.chunks_exact(self.value_bytes) {
             self.count += 1;
             self.next.0.extend_from_slice(&self.count.to_le_bytes());
             self.next.0.extend_from_slice(&crc32c::crc32c(value).to_le_bytes());
@@ -312,12 +318,14 @@ impl System for Floor {
     }
 
     fn knows(&self, load: &Load) -> bool {
-        matches!(load.kind, Kind::Append | Kind::Stream)
+        matches!(load.kind, Kind::Append | Kind::Stream | Kind::LargeNamed)
     }
 
     fn measure(&self, loads: &[Load], run: Run<'_>) -> anyhow::Result<Vec<Sample>> {
+        let value_bytes = loads[0].value().len();
         let cluster = self.peer.start(self.name(), |command, node| {
             command.args(["floor", "--file"]).arg(&node.data);
+            command.arg(format!("--value-bytes={value_bytes}"));
             if node.id == 1 {
                 command.arg(format!("--port={}", node.client_port));
                 command.args(node.peer_ports[1..].iter().map(|port| format!("--follower={port}")));
@@ -347,7 +355,8 @@ impl Floor {
                 Err(_) => std::thread::sleep(Duration::from_millis(50)),
             }
         }
-        let values = vec![7; VALUE * each];
+        let value_bytes = load.value().len();
+        let values = vec![7; value_bytes * each];
         let from = Instant::now() + warm_up;
         for (client, pending) in &mut clients {
             pending.extend((0..each).map(|_| Instant::now()));
@@ -371,7 +380,7 @@ impl Floor {
                     }
                     pending.push_back(now);
                 }
-                client.send(&values[..answers * VALUE]);
+                client.send(&values[..answers * value_bytes]);
             }
         }
         Ok(Sample::new(self.name(), load, &sink.take(), from.elapsed()))

@@ -1,7 +1,7 @@
 //! Appends lines, one request at a time. So the acknowledged lines are always the first ones. That
 //! holds across the partitions of a topic, too, because a request is atomic.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
@@ -13,9 +13,6 @@ use tercet_streams::partition_of;
 
 use crate::format::TopicPartition;
 use crate::input::{Line, Syntax};
-
-/// The most streams that a node takes in one request.
-const STREAMS_MAX: usize = 100;
 
 /// The stream that a submit appends to, and the key and headers of each value.
 #[derive(Debug)]
@@ -165,17 +162,9 @@ impl<'a> Appender<'a> {
         if self.syntax != Syntax::Json {
             return lines.len();
         }
-        let is_named = |route| matches!(route, Route::Named(_));
-        let first = self.route_of(&lines[0]);
-        let mut routes = BTreeSet::new();
-        for (count, line) in lines.iter().enumerate() {
-            let route = self.route_of(line);
-            routes.insert(route);
-            if routes.len() > STREAMS_MAX || is_named(route) != is_named(first) {
-                return count;
-            }
-        }
-        lines.len()
+        let is_named = |line| matches!(self.route_of(line), Route::Named(_));
+        let is_first_named = is_named(&lines[0]);
+        lines.iter().take_while(|line| is_named(line) == is_first_named).count()
     }
 
     /// Appends lines in one request.

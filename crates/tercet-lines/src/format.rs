@@ -3,10 +3,9 @@
 use std::io::Write as _;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use bytes::Bytes;
 use serde::Serialize;
 use tercet_client::{TopicRecord, v1};
-use tercet_replica::escape_line;
+use tercet_replica::{escape_line, escape_line_as_json};
 
 use crate::forms::{Decoded, Form, Forms};
 
@@ -125,10 +124,10 @@ impl LineFormat {
         add_json(&record.seq, line);
         match fields {
             Fields::Value if !self.has_forms() => {
-                add_field("value", &JsonBytes::of(record.value()), line);
+                add_bytes_field("value", Some(record.value()), line);
             }
             Fields::ValueFirst if !self.has_forms() => {
-                add_field("value", &JsonBytes::of(record.value()), line);
+                add_bytes_field("value", Some(record.value()), line);
                 add_attributes(record, line);
                 if record.value.is_none() {
                     add_field("tombstone", &true, line);
@@ -136,13 +135,13 @@ impl LineFormat {
             }
             Fields::Value | Fields::ValueFirst | Fields::All => {
                 add_attributes(record, line);
-                add_field("value", &JsonBytes::or_null(&record.value), line);
+                add_bytes_field("value", record.value.as_deref(), line);
             }
             Fields::OfPartition(TopicPartition { number, count }) => {
                 add_field("partition", &number, line);
                 add_field("offset", &(record.seq - 1), line);
                 add_attributes(record, line);
-                add_field("value", &JsonBytes::or_null(&record.value), line);
+                add_bytes_field("value", record.value.as_deref(), line);
                 // A copy needs the count to know whether a key belongs in the same partition.
                 if let Some(count) = count.filter(|_| record.key.is_some()) {
                     add_field("partitions", &count, line);
@@ -164,13 +163,19 @@ fn add_in_form(bytes: Option<&[u8]>, form: Form, line: &mut Vec<u8>) {
 
 /// Adds the time, the key and the headers to an object.
 fn add_attributes(record: &v1::StreamRecord, line: &mut Vec<u8>) {
-    let mut headers = Vec::new();
-    for v1::Header { name, value } in &record.headers {
-        headers.push(JsonHeader { name, value: JsonBytes::or_null(value) });
-    }
     add_field("time_ms", &record.time_ms, line);
-    add_field("key", &JsonBytes::or_null(&record.key), line);
-    add_field("headers", &headers, line);
+    add_bytes_field("key", record.key.as_deref(), line);
+    line.extend_from_slice(br#","headers":["#);
+    for (at, v1::Header { name, value }) in record.headers.iter().enumerate() {
+        if at > 0 {
+            line.push(b',');
+        }
+        line.extend_from_slice(br#"{"name":"#);
+        add_json(name, line);
+        add_bytes_field("value", value.as_deref(), line);
+        line.push(b'}');
+    }
+    line.push(b']');
 }
 
 fn add_decoded_fields(name: &str, bytes: Option<&[u8]>, form: Option<Form>, line: &mut Vec<u8>) {
@@ -182,45 +187,41 @@ fn add_decoded_fields(name: &str, bytes: Option<&[u8]>, form: Option<Form>, line
     }
 }
 
-/// Adds a further field to an object. Its name needs no escapes.
-fn add_field(name: &str, value: &impl Serialize, line: &mut Vec<u8>) {
+/// Begins a further field of an object. Its name needs no escapes.
+fn add_name(name: &str, line: &mut Vec<u8>) {
     line.extend_from_slice(b",\"");
     line.extend_from_slice(name.as_bytes());
     line.extend_from_slice(b"\":");
+}
+
+fn add_field(name: &str, value: &impl Serialize, line: &mut Vec<u8>) {
+    add_name(name, line);
     add_json(value, line);
+}
+
+fn add_bytes_field(name: &str, bytes: Option<&[u8]>, line: &mut Vec<u8>) {
+    add_name(name, line);
+    match bytes {
+        Some(bytes) => add_bytes(bytes, line),
+        None => line.extend_from_slice(b"null"),
+    }
 }
 
 fn add_json(value: &impl Serialize, line: &mut Vec<u8>) {
     serde_json::to_writer(line, value).expect("a vector grows");
 }
 
-#[derive(Serialize)]
-struct JsonHeader<'a> {
-    name: &'a str,
-    value: Option<JsonBytes<'a>>,
-}
-
-/// Bytes in JSON. Binary data has two forms: that of the HTTP API, and that of `values.log`.
-#[derive(Serialize)]
-#[serde(untagged)]
-enum JsonBytes<'a> {
-    Text(&'a str),
-    Binary { base64: String, escaped: String },
-}
-
-impl<'a> JsonBytes<'a> {
-    fn of(bytes: &'a [u8]) -> Self {
-        match str::from_utf8(bytes) {
-            Ok(text) => Self::Text(text),
-            Err(_) => {
-                Self::Binary { base64: BASE64_STANDARD.encode(bytes), escaped: escaped(bytes) }
-            }
-        }
+/// Adds text as a string. Binary data has two forms: that of the HTTP API, and that of `values.log`.
+fn add_bytes(bytes: &[u8], line: &mut Vec<u8>) {
+    if let Ok(text) = str::from_utf8(bytes) {
+        return add_json(&text, line);
     }
-
-    fn or_null(bytes: &'a Option<Bytes>) -> Option<Self> {
-        bytes.as_deref().map(Self::of)
-    }
+    // These two are long, and a serializer would search them for characters to escape.
+    line.extend_from_slice(br#"{"base64":""#);
+    line.extend_from_slice(BASE64_STANDARD.encode(bytes).as_bytes());
+    line.extend_from_slice(br#"","escaped":"#);
+    escape_line_as_json(bytes, line);
+    line.push(b'}');
 }
 
 /// Returns bytes as `values.log` has them.
@@ -232,12 +233,22 @@ pub(crate) fn escaped(bytes: &[u8]) -> String {
 
 /// Returns a value as the lines of JSON have it.
 pub fn value_to_json(value: &[u8]) -> serde_json::Value {
-    serde_json::json!(JsonBytes::of(value))
+    let mut text = Vec::new();
+    add_bytes(value, &mut text);
+    serde_json::from_slice(&text).expect("it was just written")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_escaped_form_in_json_is_that_of_a_line() {
+        let all_bytes = Vec::from_iter((0..=u8::MAX).cycle().take(5000));
+        for value in [&all_bytes[..], b"\xef\xbb\xbf\xff", b"\xc3\xa4\"\\\xff\xc2\x85"] {
+            assert_eq!(value_to_json(value)["escaped"], escaped(value));
+        }
+    }
 
     #[test]
     fn json_has_text_as_it_is_and_other_values_in_two_forms() {

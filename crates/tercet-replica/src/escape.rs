@@ -4,6 +4,8 @@
 //! is. A backslash is `\\`, a newline `\n`, a carriage return `\r`, and a tab `\t`. Any other
 //! control character, and anything that is not UTF-8, is written byte by byte as `\xHH`.
 
+use std::sync::LazyLock;
+
 /// Appends the escaped `value` to `out`.
 pub fn escape_value(value: &[u8], out: &mut Vec<u8>) {
     // Nearly every value is plain. This check has no early exit, so it can test many bytes at a
@@ -11,28 +13,35 @@ pub fn escape_value(value: &[u8], out: &mut Vec<u8>) {
     let is_plain = |byte: &u8| (b' '..=b'~').contains(byte) && *byte != b'\\';
     if value.iter().fold(true, |all, byte| all & is_plain(byte)) {
         out.extend_from_slice(value);
-        return;
+    } else {
+        escape_by(&ESCAPES, value, out);
     }
+}
+
+/// Appends `value` to `out`, with the text of a table for each byte that stands alone.
+fn escape_by(table: &EscapeTable, value: &[u8], out: &mut Vec<u8>) {
     // Binary values have no pattern that the processor could predict, so most bytes take no branch:
-    // each copies four bytes from a table, and the next one overwrites what was too much.
-    let start = out.len();
-    out.resize(start + 4 * value.len(), 0);
-    let text = &mut out[start..];
+    // each copies a whole row of the table, and the next one overwrites what was too much.
+    let mut text = [0; 1024];
     let mut length = 0;
     let mut rest = value;
     while let [byte, after @ ..] = rest {
+        if length > text.len() - ROW_BYTES {
+            out.extend_from_slice(&text[..length]);
+            length = 0;
+        }
         if let Some(character) = printable_character(rest) {
             text[length..length + character.len()].copy_from_slice(character);
             length += character.len();
             rest = &rest[character.len()..];
         } else {
-            let escape = ESCAPES[usize::from(*byte)];
-            text[length..length + 4].copy_from_slice(&escape.text);
+            let escape = &table[usize::from(*byte)];
+            text[length..length + ROW_BYTES].copy_from_slice(&escape.text);
             length += usize::from(escape.length);
             rest = after;
         }
     }
-    out.truncate(start + length);
+    out.extend_from_slice(&text[..length]);
 }
 
 /// Returns the first character, if it has several bytes and is no control character.
@@ -48,50 +57,66 @@ fn printable_character(bytes: &[u8]) -> Option<&[u8]> {
     (!is_control && str::from_utf8(character).is_ok()).then_some(character)
 }
 
+/// The room for the text of a byte. The processor copies so many bytes at once.
+const ROW_BYTES: usize = 8;
+
 /// The text for a byte that is no part of a longer character.
 #[derive(Clone, Copy)]
 struct Escape {
     /// Only the first `length` bytes count.
-    text: [u8; 4],
+    text: [u8; ROW_BYTES],
     length: u8,
 }
 
-impl Escape {
-    const fn of(byte: u8) -> Self {
-        const DIGITS: &[u8; 16] = b"0123456789abcdef";
-        match byte {
-            b'\\' => Self { text: *br"\\  ", length: 2 },
-            b'\n' => Self { text: *br"\n  ", length: 2 },
-            b'\r' => Self { text: *br"\r  ", length: 2 },
-            b'\t' => Self { text: *br"\t  ", length: 2 },
-            b' '..=b'~' => Self { text: [byte; 4], length: 1 },
-            _ => {
-                let high = DIGITS[(byte >> 4) as usize];
-                let low = DIGITS[(byte & 15) as usize];
-                Self { text: [b'\\', b'x', high, low], length: 4 }
-            }
-        }
+type EscapeTable = [Escape; 256];
+
+static ESCAPES: LazyLock<EscapeTable> = LazyLock::new(|| table_of(text_of));
+/// The same texts within a string of JSON.
+static JSON_ESCAPES: LazyLock<EscapeTable> =
+    LazyLock::new(|| table_of(|byte| text_of(byte).replace('\\', r"\\").replace('"', "\\\"")));
+
+fn text_of(byte: u8) -> String {
+    match byte {
+        b'\\' => r"\\".to_owned(),
+        b'\n' => r"\n".to_owned(),
+        b'\r' => r"\r".to_owned(),
+        b'\t' => r"\t".to_owned(),
+        b' '..=b'~' => char::from(byte).to_string(),
+        _ => format!(r"\x{byte:02x}"),
     }
 }
 
-static ESCAPES: [Escape; 256] = {
-    let mut all = [Escape::of(0); 256];
-    let mut byte = 0_u8;
-    while byte < u8::MAX {
-        byte += 1;
-        all[byte as usize] = Escape::of(byte);
+fn table_of(text_of: fn(u8) -> String) -> EscapeTable {
+    let mut table = [Escape { text: [0; ROW_BYTES], length: 0 }; 256];
+    for (byte, row) in (0..=u8::MAX).zip(&mut table) {
+        let text = text_of(byte);
+        row.text[..text.len()].copy_from_slice(text.as_bytes());
+        row.length = text.len().try_into().expect("it has fitted");
     }
-    all
-};
+    table
+}
 
 /// Does the same as [`escape_value`] for a value that begins its line. It escapes a leading U+FEFF,
 /// too, which a reader would take for a byte order mark.
 pub fn escape_line(value: &[u8], out: &mut Vec<u8>) {
-    let rest = value.strip_prefix(b"\xef\xbb\xbf");
-    if rest.is_some() {
-        out.extend_from_slice(br"\xef\xbb\xbf");
+    escape_value(after_mark(&ESCAPES, value, out), out);
+}
+
+/// Appends the text of [`escape_line`] as a string of JSON.
+pub fn escape_line_as_json(value: &[u8], out: &mut Vec<u8>) {
+    out.push(b'"');
+    escape_by(&JSON_ESCAPES, after_mark(&JSON_ESCAPES, value, out), out);
+    out.push(b'"');
+}
+
+/// Escapes the byte order mark with which a value may begin, and returns the rest.
+fn after_mark<'a>(table: &EscapeTable, value: &'a [u8], out: &mut Vec<u8>) -> &'a [u8] {
+    const MARK: &[u8] = b"\xef\xbb\xbf";
+    let Some(rest) = value.strip_prefix(MARK) else { return value };
+    for byte in MARK {
+        escape_by(table, &[*byte], out);
     }
-    escape_value(rest.unwrap_or(value), out);
+    rest
 }
 
 /// Returns the value of an escaped text, or `None` if the text has an invalid escape.
@@ -178,7 +203,7 @@ mod tests {
 
         #[test]
         fn the_same_as_the_dumb_way(
-            value in proptest::collection::vec(prop_oneof![any::<u8>(), 0..32_u8, 0xc0..0xf8_u8, 0x80..0xa0_u8], 0..60),
+            value in proptest::collection::vec(prop_oneof![any::<u8>(), 0..32_u8, 0xc0..0xf8_u8, 0x80..0xa0_u8], 0..600),
             text in ".{0,20}",
         ) {
             prop_assert_eq!(escaped(&value), escaped_dumbly(&value));

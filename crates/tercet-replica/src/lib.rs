@@ -55,7 +55,7 @@ pub use compat::{migrated_entry, request_id_of_key};
 pub use config::ReplicaConfig;
 pub use content::{LoggedContent, LoggedEntry, MemberChange, check_known, meta_of};
 pub use error::{Fatal, OpenError, WAS_REMOVED};
-pub use escape::{escape_line, escape_value, unescape_value};
+pub use escape::{escape_line, escape_line_as_json, escape_value, unescape_value};
 pub use forming::{Consent, FormMessage, Formation, Standing, UnconfirmedGenesis};
 pub use health::SlowDisk;
 pub use identity::{

@@ -11,7 +11,9 @@ const LAYERS: [&[&[&str]]; 6] = [
     &[&["net"]],
     &[&["service"], &["driver"]],
     &[&["command"]],
-    &[&["budget", "config", "history", "lab", "metrics", "peer", "protocol", "security"]],
+    &[&[
+        "budget", "config", "history", "lab", "metrics", "peer", "protocol", "security", "threads",
+    ]],
 ];
 
 /// Returns the number of a module's layer, and that of its group in the layer.

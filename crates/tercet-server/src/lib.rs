@@ -33,7 +33,7 @@
 //!  net                                 what they share of HTTP and sockets
 //!  service | driver                    carry out requests | own the replica
 //!  command                             the messages between those two
-//!  budget, config, history, lab, metrics, peer, protocol, security
+//!  budget, config, history, lab, metrics, peer, protocol, security, threads
 //! ```
 
 mod budget;
@@ -60,6 +60,7 @@ mod protocol;
 mod run;
 mod security;
 mod service;
+mod threads;
 mod xmlrpc;
 
 /// A running node as the client API sees it.

@@ -24,10 +24,11 @@ use crate::driver::{self, DriverChannels, DriverEnd, DriverError};
 use crate::history::{History, Reporter};
 use crate::lab;
 use crate::metrics::Metrics;
-use crate::port::{self, ApiThread};
+use crate::port;
 use crate::security::{Guard, Trust};
 use crate::service::queues::write_dead_letters;
 use crate::service::{Context, NodeHandle, Shared};
+use crate::threads::RuntimeThread;
 
 /// How often a node may lose its state within [`LOSSES_IN`]. After that it gives up, because
 /// something keeps deleting its files.
@@ -144,8 +145,8 @@ fn run_boxed(
 ) -> Result<(), ServeError> {
     check_settings(&config, &options)?;
     let descriptors_max = raise_descriptors();
-    let api_threads: Vec<ApiThread> = (0..api_thread_count())
-        .map(|_| ApiThread::start())
+    let api_threads: Vec<RuntimeThread> = (0..api_thread_count())
+        .map(|_| RuntimeThread::start("tercet-api"))
         .collect::<Result<_, _>>()
         .map_err(internal)?;
     let runtimes: Vec<_> = api_threads.iter().map(|thread| thread.runtime.clone()).collect();

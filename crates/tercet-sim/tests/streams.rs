@@ -574,7 +574,7 @@ fn streams_and_positions_are_limited() {
     };
     let mut fill = |operation: &dyn Fn(usize) -> Operation| {
         let (mut count, mut refused) = (0, None);
-        for step in [OPERATIONS_MAX, 20, 1] {
+        for step in [tercet_streams::SPLIT_OPERATIONS, 20, 1] {
             refused = (0..100).find_map(|_| {
                 let refused = cluster.ask((count..count + step).map(operation).collect()).err();
                 count += if refused.is_none() { step } else { 0 };

@@ -330,8 +330,10 @@ impl<F: DiskFile> Streams<F> {
                 }
             }
             (LoadPurpose::Cleaning, Some(leader)) => {
-                leader.throttle.note_cleaning(bytes);
-                return Ok(leader.cleaner.scan(&self.catalog, wal.first_index(), entries));
+                let copies = leader.cleaner.scan(&self.catalog, wal.first_index(), entries);
+                let dead_bytes = std::mem::take(&mut leader.cleaner.passed_dead_bytes);
+                leader.throttle.note_cleaning(bytes, dead_bytes);
+                return Ok(copies);
             }
             (LoadPurpose::Cleaning, None) => {}
         }

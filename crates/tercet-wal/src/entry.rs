@@ -107,6 +107,26 @@ impl EntryHeader {
         })
     }
 
+    /// Encodes it before the body in `frame`. Returns it with the length and the checksum of that.
+    fn write_into(&self, frame: &mut [u8]) -> Self {
+        let length = frame.len() - ENTRY_HEADER_BYTES;
+        assert!(length <= ENTRY_BODY_BYTES_MAX, "an entry's body of {length} bytes is too long");
+        let body_bytes = u32::try_from(length).expect("checked above");
+        let mut fields = &mut frame[4..ENTRY_HEADER_BYTES];
+        fields.put_u32_le(body_bytes);
+        fields.put_u64_le(self.term);
+        fields.put_u64_le(self.index);
+        fields.put_u64_le(self.first_seq);
+        fields.put_u32_le(self.record_count);
+        fields.put_u8(self.kind);
+        fields.put_u8(self.flags);
+        fields.put_u16_le(self.log_id);
+        fields.put_u64_le(self.time_ms);
+        let crc = crc32c::crc32c(&frame[4..]);
+        frame[..4].copy_from_slice(&crc.to_le_bytes());
+        Self { body_bytes, crc, ..*self }
+    }
+
     /// Returns the sequence number after the last record, at which the next entry begins.
     pub const fn next_seq(&self) -> u64 {
         // Only forged bytes can overflow here: no leader gets near the largest number.
@@ -139,27 +159,21 @@ impl Entry {
         body: impl IntoIterator<Item = &'a [u8]>,
     ) -> Self {
         assert!(arena.is_empty(), "what was made was taken");
-        // The checksum and the length of the body are filled in below.
-        arena.put_bytes(0, 8);
-        arena.put_u64_le(header.term);
-        arena.put_u64_le(header.index);
-        arena.put_u64_le(header.first_seq);
-        arena.put_u32_le(header.record_count);
-        arena.put_u8(header.kind);
-        arena.put_u8(header.flags);
-        arena.put_u16_le(header.log_id);
-        arena.put_u64_le(header.time_ms);
+        arena.put_bytes(0, ENTRY_HEADER_BYTES);
         for piece in body {
             arena.put_slice(piece);
         }
-        let length = arena.len() - ENTRY_HEADER_BYTES;
-        assert!(length <= ENTRY_BODY_BYTES_MAX, "an entry's body of {length} bytes is too long");
-        let body_bytes = u32::try_from(length).expect("checked above");
-        arena[4..8].copy_from_slice(&body_bytes.to_le_bytes());
-        let crc = crc32c::crc32c(&arena[4..]);
-        arena[..4].copy_from_slice(&crc.to_le_bytes());
-        let header = EntryHeader { body_bytes, crc, ..*header };
+        let header = header.write_into(arena);
         Self { header, frame: arena.split().freeze() }
+    }
+
+    /// Creates an entry as [`Self::new`] does, without a copy. `frame` has [`ENTRY_HEADER_BYTES`] of
+    /// room, and then the body.
+    ///
+    /// # Panics
+    /// Panics if the body is longer than [`ENTRY_BODY_BYTES_MAX`].
+    pub fn new_in_place(header: &EntryHeader, mut frame: Vec<u8>) -> Self {
+        Self { header: header.write_into(&mut frame), frame: frame.into() }
     }
 
     /// Returns the body.

@@ -12,7 +12,7 @@ from .fallbacks import after, is_about
 from .partitions import Partitions, stored_name
 
 PARTS_MAX = 100
-"""The most appends, offsets and trims of a request: so many of each."""
+"""The most offsets, trims and acknowledgements of a request: so many of each."""
 
 
 class StreamName:

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from datetime import datetime, timedelta
 from itertools import batched
-from typing import Unpack
+from typing import Unpack, cast
 
 from .. import _arguments
 from .._transport import Json, Transport, key_or_random, path_of
@@ -86,7 +86,8 @@ class Topic:
             return atomic
 
         async def send(ids: Sequence[int]) -> list[Appended]:
-            has_tombstones = any(_is_tombstone(value, key) for value in records)
+            without_value = [it for it in records if getattr(it, "value", it) is None]
+            has_tombstones = any(_is_tombstone(value, key) for value in without_value)
             searches = has_tombstones and not self._transport.is_node_old
             try:
                 return await request(ids, searches=searches).send(idempotency_key=request_key)
@@ -270,10 +271,15 @@ def _by_partition(
     else:
         shared_hash = hashes([to_bytes("a key", shared_key)])[0]
     keys = [value.key if isinstance(value, NewRecord) else None for value in records]
-    own_hashes = iter(hashes([to_bytes("a key", key) for key in keys if key is not None]))
+    own_keys = [key for key in keys if key is not None]
+    if set(map(type, own_keys)) != {bytes}:
+        own_keys = [to_bytes("a key", key) for key in own_keys]
+    numbers = hashes(cast("list[bytes]", own_keys))
+    if len(numbers) < len(records):
+        own_hashes = iter(numbers)
+        numbers = [shared_hash if key is None else next(own_hashes) for key in keys]
     batches: dict[int, _Batch] = defaultdict(list)
-    for key, value in zip(keys, records):
-        number = shared_hash if key is None else next(own_hashes)
+    for number, value in zip(numbers, records):
         batches[number % count].append(value)
     return batches
 

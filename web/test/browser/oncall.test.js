@@ -12,6 +12,7 @@ import {
   follow,
   has,
   isAccessible,
+  jump,
   press,
   search,
   send,
@@ -80,6 +81,25 @@ test('on call', async context => {
     await follow(page, 'Show in its partition')
     await has(page, 'footer', '1 record at offsets 1 to 1.')
     await close()
+  })
+
+  await context.test('a jump in a wide topic takes few requests', async () => {
+    await send(node, 'PUT', 'streams/spread?partitions=400')
+    const recordsOf = partition =>
+      [2001, 2003].map(year => ({ value: `${year}.${partition}`, time_ms: Date.UTC(year, 5) + partition }))
+    await append(
+      node,
+      range(0, 400).map(it => ({ stream: `spread:${it}`, records: recordsOf(it) })),
+    )
+    const { page, close } = await open(`${cluster.page}#topic=spread`)
+    await has(page, '.rows', '2003.399')
+    let requests = 0
+    page.on('request', request => (requests += /\/(records|read)\?/.test(request.url()) ? 1 : 0))
+    await jump(page, '2002-01-01')
+    await has(page, '.rows', /2003\.0.*2003\.49/)
+    assert.ok(requests < 10, `${requests} requests`)
+    await close()
+    await send(node, 'DELETE', 'streams/spread')
   })
 
   await context.test('a key has a latest value, or a tombstone; an open transaction is told', async () => {

@@ -294,8 +294,8 @@ pub mod stream_trim {
         OlderThanMs(u64),
     }
 }
-/// One atomic request. Its trims happen first, then its appends, positions and acknowledgements. Each list
-/// has up to 100 items, and all have up to 300 together. The other fields are those of `SubmitRequest`.
+/// One atomic request. Its trims happen first, then its appends, positions and acknowledgements. It has up to
+/// 1000 appends, and up to 100 of each other part. The other fields are those of `SubmitRequest`.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AppendRequest {
     #[prost(message, repeated, tag = "1")]

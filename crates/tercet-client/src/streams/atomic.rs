@@ -18,7 +18,8 @@ use crate::v1::stream_trim::What;
 use crate::write::Write;
 
 /// A request whose parts all happen, or none. [`Client::atomic`] begins it. Its trims happen first,
-/// then its appends, positions and acceptances. It takes up to 100 of each.
+/// then its appends, positions and acceptances. It takes up to 1,000 appends, and 100 of each other
+/// part.
 ///
 /// ```no_run
 /// # async fn example(client: tercet_client::Client) -> Result<(), tercet_client::ApiError> {

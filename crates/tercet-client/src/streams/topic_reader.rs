@@ -65,6 +65,8 @@ pub struct TopicReader {
     merged: VecDeque<TopicRecord>,
     /// The number of requests that were answered.
     answers: u64,
+    /// The error of [`Self::read_ahead`], which the next call returns.
+    failed_ahead: Option<ApiError>,
 }
 
 impl StreamHandle {
@@ -110,6 +112,7 @@ impl TopicReader {
             last: if let Start::Last(count) = start { Some(count) } else { None },
             merged: VecDeque::new(),
             answers: 0,
+            failed_ahead: None,
         }
     }
 
@@ -140,6 +143,9 @@ impl TopicReader {
     #[inline(never)]
     pub fn poll(&mut self) -> BoxFuture<'_, Result<Option<Vec<TopicRecord>>, ApiError>> {
         Box::pin(async move {
+            if let Some(error) = self.failed_ahead.take() {
+                return Err(error);
+            }
             while self.merged.is_empty() || self.last.is_some() {
                 if self.left == 0 {
                     return Ok(None);
@@ -158,6 +164,17 @@ impl TopicReader {
             let records = Vec::from_iter(std::mem::take(&mut self.merged).into_iter().take(count));
             self.left -= records.len() as u64;
             Ok((!records.is_empty()).then_some(records))
+        })
+    }
+
+    /// Fetches the part of the backlog for which the next call would wait. Let it run while the last records are
+    /// processed. It leaves an error to that call.
+    #[inline(never)]
+    pub fn read_ahead(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if self.left > 0 && self.failed_ahead.is_none() {
+                self.failed_ahead = self.fetch_backlog().await.err();
+            }
         })
     }
 

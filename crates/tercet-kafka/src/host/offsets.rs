@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use tercet_replica::{Command, Order, Request, SubmitError};
 use tercet_streams::{
-    Action, Catalog, ConsumerName, GroupChange, Name, OPERATIONS_MAX, Operation, PendingOffset,
-    PendingOffsets, ProducerConnection, ProducerEpoch, TransactionRequest, TransactionStep,
+    Action, Catalog, ConsumerName, GroupChange, Name, Operation, PendingOffset, PendingOffsets,
+    ProducerConnection, ProducerEpoch, SPLIT_OPERATIONS, TransactionRequest, TransactionStep,
     seq_of_offset,
 };
 use tercet_text::shortened;
@@ -255,7 +255,7 @@ impl OffsetWrite {
             let stream_id = self.stream_ids.get(&stream).copied();
             operations.push(Operation { stream_id, ..Operation::new(stream, action) });
         }
-        operations.chunks(OPERATIONS_MAX).map(|chunk| Command::Operations(chunk.into())).collect()
+        operations.chunks(SPLIT_OPERATIONS).map(|chunk| Command::Operations(chunk.into())).collect()
     }
 }
 
@@ -380,7 +380,7 @@ impl<N: HostNode> Host<N> {
         requests: Vec<SubmittedRequest>,
     ) -> Result<AttemptEnd, Code> {
         let streams = Vec::from_iter(change.left.keys().cloned());
-        let mut entries = streams.chunks(OPERATIONS_MAX);
+        let mut entries = streams.chunks(SPLIT_OPERATIONS);
         let mut failures = Vec::new();
         for request in requests {
             let entry = entries.next().unwrap_or_default();

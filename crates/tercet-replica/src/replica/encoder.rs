@@ -8,9 +8,6 @@ use tercet_wal::{Entry, EntryHeader};
 
 use crate::content::{KIND_MEMBER, KIND_NOOP, KIND_READMIT, member_body};
 
-/// The minimum size of an allocation for new entries, in bytes.
-const ARENA_BYTES: usize = 64 << 10;
-
 /// What the next entry is stamped with, and the memory for it.
 #[derive(Debug, Default)]
 pub(super) struct EntryEncoder {
@@ -32,13 +29,9 @@ impl EntryEncoder {
     }
 
     /// Encodes an entry that was proposed.
-    pub(super) fn proposed(&mut self, meta: EntryMeta, index: u64, entry: &NewEntry) -> Entry {
+    pub(super) fn proposed(&mut self, meta: EntryMeta, index: u64, entry: NewEntry) -> Entry {
         let header = self.header(meta, index, entry.kind, entry.record_count);
-        let bytes = entry.bytes();
-        if self.arena.capacity() < bytes {
-            self.arena.reserve(bytes.max(ARENA_BYTES));
-        }
-        Entry::new_in(&mut self.arena, &header, entry.pieces())
+        entry.into_entry(&header, &mut self.arena)
     }
 
     /// Encodes an entry that the core created by itself.

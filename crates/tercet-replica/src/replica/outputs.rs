@@ -165,13 +165,14 @@ impl<D: Disk> Log<D> {
             let received = incoming.entries.first().and_then(|first| {
                 incoming.entries.get(usize::try_from(index.checked_sub(first.header.index)?).ok()?)
             });
-            let accepted = incoming
+            let mut accepted = incoming
                 .accepted
                 .pop_front_if(|(at, _)| *at == index)
                 .map(|(_, proposed)| proposed);
-            let entry = match (received, &accepted) {
+            let caller = accepted.as_mut().and_then(|proposed| proposed.caller.take());
+            let entry = match (received, accepted) {
                 (Some(entry), _) => entry.clone(),
-                (None, Some(proposed)) => self.encode(*meta, index, &proposed.content),
+                (None, Some(proposed)) => self.encode(*meta, index, proposed.content),
                 (None, None) => self.encoder.own(*meta, index),
             };
             assert_eq!(
@@ -186,7 +187,7 @@ impl<D: Disk> Log<D> {
             }
             self.streams.note_appended(&entry);
             let request = self.derived.note(&entry);
-            if let Some(caller) = accepted.and_then(|proposed| proposed.caller) {
+            if let Some(caller) = caller {
                 self.await_commit(caller, &entry, request);
             }
             entries.push(entry);

@@ -450,12 +450,12 @@ impl<D: Disk> Log<D> {
         &mut self,
         meta: EntryMeta,
         index: u64,
-        content: &ProposedContent,
+        content: ProposedContent,
     ) -> Entry {
         assert_eq!(matches!(content, ProposedContent::Entry(_)), meta.kind == EntryKind::Payload);
         match content {
             ProposedContent::Entry(entry) => self.encoder.proposed(meta, index, entry),
-            ProposedContent::Member(change) => self.make_member(meta, index, change),
+            ProposedContent::Member(change) => self.make_member(meta, index, &change),
         }
     }
 

@@ -64,9 +64,9 @@ pub(crate) async fn run(
     on_open();
 
     let local = Rc::new(describe_for_peers(config, desk, &replica));
-    let (links, mailbox) = Links::start(&local, listener);
-    let mut driver = Driver::start(config, desk, disk, replica, links, local)
-        .map_err(|error| DriverError::Failed { data: data(), what: error.to_string() })?;
+    let failed = |error: io::Error| DriverError::Failed { data: data(), what: error.to_string() };
+    let (links, mailbox) = Links::start(&local, listener).map_err(failed)?;
+    let mut driver = Driver::start(config, desk, disk, replica, links, local).map_err(failed)?;
     driver.report_opening(had_values);
 
     match driver.serve(mailbox).await {

@@ -1,9 +1,10 @@
 //! A worker thread for jobs that wait for the disk, so that the driver can handle inputs meanwhile.
 
+use std::collections::VecDeque;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
 use tokio::sync::Notify;
@@ -12,13 +13,53 @@ use tokio::sync::Notify;
 /// order.
 #[derive(Debug)]
 pub(crate) struct Worker<T, R> {
-    /// The queue of jobs. It is `None` once the thread must end.
-    work: Option<Sender<T>>,
+    jobs: Arc<JobQueue<T>>,
     /// The results that were not taken yet. A panic is passed on, or other threads would hide it.
     done: Receiver<std::thread::Result<R>>,
     /// Notified after each job.
     ended: Arc<Notify>,
     threads: Vec<JoinHandle<()>>,
+}
+
+/// The jobs that no thread has begun. A new one wakes only the thread that takes it.
+#[derive(Debug)]
+struct JobQueue<T> {
+    waiting: Mutex<WaitingJobs<T>>,
+    changed: Condvar,
+}
+
+#[derive(Debug)]
+struct WaitingJobs<T> {
+    jobs: VecDeque<T>,
+    /// Whether the threads end after these.
+    is_closed: bool,
+}
+
+impl<T> JobQueue<T> {
+    const fn new() -> Self {
+        let waiting = WaitingJobs { jobs: VecDeque::new(), is_closed: false };
+        Self { waiting: Mutex::new(waiting), changed: Condvar::new() }
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, WaitingJobs<T>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn push(&self, job: T) {
+        self.waiting().jobs.push_back(job);
+        self.changed.notify_one();
+    }
+
+    /// Waits for a job. Returns `None` when the queue is closed and empty.
+    fn pop(&self) -> Option<T> {
+        let is_idle = |waiting: &mut WaitingJobs<T>| waiting.jobs.is_empty() && !waiting.is_closed;
+        self.changed.wait_while(self.waiting(), is_idle).ok()?.jobs.pop_front()
+    }
+
+    fn close(&self) {
+        self.waiting().is_closed = true;
+        self.changed.notify_all();
+    }
 }
 
 impl<T: Send + 'static, R: Send + 'static> Worker<T, R> {
@@ -35,25 +76,22 @@ impl<T: Send + 'static, R: Send + 'static> Worker<T, R> {
         name: &str,
         functions: impl IntoIterator<Item = impl FnMut(T) -> R + Send + 'static>,
     ) -> io::Result<Self> {
-        let (work, jobs) = channel();
         let (results, done) = channel();
-        let jobs = Arc::new(Mutex::new(jobs));
-        let ended = Arc::new(Notify::new());
-        let mut threads = Vec::new();
+        let jobs = Arc::new(JobQueue::new());
+        let mut worker = Self { jobs, done, ended: Arc::default(), threads: Vec::new() };
         for does in functions {
-            let jobs = Arc::clone(&jobs);
+            let jobs = Arc::clone(&worker.jobs);
             let results = results.clone();
-            let ended = Arc::clone(&ended);
+            let ended = worker.ended();
             let builder = std::thread::Builder::new().name(name.to_owned());
-            threads.push(builder.spawn(move || run_jobs(does, &jobs, &results, &ended))?);
+            worker.threads.push(builder.spawn(move || run_jobs(does, &jobs, &results, &ended))?);
         }
-        Ok(Self { work: Some(work), done, ended, threads })
+        Ok(worker)
     }
 
     /// Queues a job.
     pub(crate) fn begin(&self, next: T) {
-        let work = self.work.as_ref().expect("it ends with its owner");
-        work.send(next).expect("the thread lives as long as there may be work");
+        self.jobs.push(next);
     }
 
     /// Returns a notification that fires when a job has ended. It may also fire for a result that
@@ -79,13 +117,11 @@ impl<T: Send + 'static, R: Send + 'static> Worker<T, R> {
 /// The loop of one thread. It ends when its [`Worker`] is dropped.
 fn run_jobs<T, R>(
     mut does: impl FnMut(T) -> R,
-    jobs: &Mutex<Receiver<T>>,
+    jobs: &JobQueue<T>,
     results: &Sender<std::thread::Result<R>>,
     ended: &Notify,
 ) {
-    // The lock is held only within this call, so that the other threads can take jobs meanwhile.
-    let next_job = || jobs.lock().ok()?.recv().ok();
-    while let Some(job) = next_job() {
+    while let Some(job) = jobs.pop() {
         let result = catch_unwind(AssertUnwindSafe(|| does(job)));
         if results.send(result).is_err() {
             return;
@@ -98,7 +134,7 @@ impl<T, R> Drop for Worker<T, R> {
     /// Blocks until the thread has finished its jobs. It must not use files of a directory that the
     /// node has already released.
     fn drop(&mut self) {
-        self.work = None;
+        self.jobs.close();
         for thread in self.threads.drain(..) {
             let _ = thread.join();
         }

@@ -71,9 +71,6 @@ pub(crate) struct Port {
     lagging: metadata::in_sync::Lagging,
     /// The room for the partitions that connections keep between two fetches.
     followed: Arc<Semaphore>,
-    /// The memory of large requests that read records. They keep it while they wait for the memory
-    /// of those records, so in one budget a crowd of them would deadlock.
-    read_requests: Budget,
     /// Whether this node keeps up with a leader. Otherwise it takes and keeps no connection.
     is_open: watch::Receiver<bool>,
     /// A connection ends if it was opened before this index of the log, because the log may refuse
@@ -85,10 +82,6 @@ impl Port {
     fn start(context: Context, options: KafkaOptions, is_open: watch::Receiver<bool>) -> Arc<Self> {
         let host = Host::start(ServerNode::of(&context), options.initial_rebalance_delay);
         let port = Arc::new(Self {
-            read_requests: Budget::new(
-                Default::default(),
-                context.intake.limits.inflight_bytes_max,
-            ),
             context,
             options,
             host,
@@ -133,7 +126,7 @@ struct Client {
     /// The context with the client's name and rights.
     context: Context,
     principal: Arc<Principal>,
-    /// Its share of [`Port::read_requests`].
+    /// Its share of the memory for large requests that read records.
     read_requests: Budget,
     from: IpAddr,
     /// The id of its connection, and the index of the log at which that was opened.

@@ -11,6 +11,7 @@ use futures_util::StreamExt as _;
 use hyper::body::Body as _;
 use tercet_client::ApiError;
 use tercet_kafka::is_padded;
+use tercet_streams::OPERATIONS_MAX;
 
 use super::Problem;
 use super::headers::codings;
@@ -18,7 +19,6 @@ use crate::budget::{Reservation, SMALL_BYTES, within};
 use crate::command::{invalid, memory_of_operations, quoted};
 use crate::service::Context;
 use crate::service::write::intake::{run_decompression, too_large};
-use crate::service::write::operations::ITEMS_MAX;
 
 /// The most bytes that one byte of gzip or deflate stands for.
 const INFLATION_MAX: usize = 1032;
@@ -88,8 +88,7 @@ fn decoded_max(body: &[u8]) -> usize {
     } else {
         body.len() / r#"{"name":""},"#.len()
     };
-    // A request has at most `ITEMS_MAX` each of appends, positions and trims.
-    memory_of_operations(2 * body.len(), parts.min(3 * ITEMS_MAX), parts)
+    memory_of_operations(2 * body.len(), parts.min(OPERATIONS_MAX), parts)
 }
 
 /// Returns the error for a body that broke off, with the innermost cause.

@@ -8,8 +8,8 @@
 //!  0         2         3          4          8             12             16
 //! ```
 //! The checksum covers everything but itself and the entries. Each entry has its own checksum,
-//! which the leader computes once and every node verifies. A length in a header does not cause an
-//! allocation: memory grows only with the bytes that have arrived.
+//! which the leader computes once and every node verifies. A length in a header makes a reader
+//! allocate at most 2 MiB beyond the bytes that have arrived.
 
 use std::cell::Cell;
 use std::io;
@@ -29,14 +29,16 @@ pub(crate) const FRAME_BYTES_MAX: usize = 16 << 20;
 /// The longest entries part, in bytes. The rest of the frame has room for every message that
 /// carries entries, so that a node can pass on all entries that it received.
 const ENTRIES_BYTES_MAX: usize = FRAME_BYTES_MAX - (16 << 10);
-/// How many bytes of memory are allocated at a time. No more is allocated before bytes have
-/// arrived.
+/// The least size of a buffer. It takes one frame after the other, and the entries that are kept in
+/// memory share it.
 const READ_BYTES: usize = 256 << 10;
+/// The most bytes of a frame for which room is made before they have arrived.
+const AHEAD_BYTES_MAX: usize = 2 << 20;
 /// Entries with fewer bytes than this are copied into the frame.
 const COPIED_BYTES: usize = 4 << 10;
-/// When the buffer has less free space than this, a new one is allocated. Until then it also takes
-/// the next frames. Entries that are kept in memory share the buffer.
-const ROOM_BYTES: usize = 16 << 10;
+/// The room behind a long frame. The next frame begins there, and so little of it is copied when it
+/// needs a new buffer.
+const ROOM_BYTES: usize = 4 << 10;
 
 /// The kind of a frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -81,6 +83,13 @@ pub(crate) struct Frame {
     pub(crate) kind: FrameKind,
     pub(crate) message: Bytes,
     pub(crate) entries: Bytes,
+}
+
+/// The beginning of a reader's buffer.
+enum Parsed {
+    Frame(Frame),
+    /// At least so many bytes of the frame have not arrived.
+    Lacks(usize),
 }
 
 /// A reason to close a connection.
@@ -199,14 +208,15 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// frames. No bytes are lost if the future is dropped.
     pub(crate) async fn next(&mut self) -> Result<Option<Frame>, FrameError> {
         loop {
-            if let Some(frame) = self.parse()? {
-                self.received.unfinished.set(0);
-                return Ok(Some(frame));
-            }
+            let lacking = match self.parse()? {
+                Parsed::Frame(frame) => {
+                    self.received.unfinished.set(0);
+                    return Ok(Some(frame));
+                }
+                Parsed::Lacks(bytes) => bytes,
+            };
             self.received.unfinished.set(self.buffer.len());
-            if self.buffer.capacity() - self.buffer.len() < ROOM_BYTES {
-                self.buffer.reserve(READ_BYTES);
-            }
+            self.make_room(lacking);
             let count = self.stream.read_buf(&mut self.buffer).await?;
             self.received.total.update(|total| total + count as u64);
             if count == 0 {
@@ -218,8 +228,18 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    /// Removes the first frame from the buffer and returns it, if it is complete.
-    fn parse(&mut self) -> Result<Option<Frame>, FrameError> {
+    /// Makes room for the bytes that a frame lacks. A buffer that grew step by step would be copied
+    /// each time.
+    fn make_room(&mut self, lacking: usize) {
+        let room = self.buffer.capacity() - self.buffer.len();
+        let needed = if lacking <= AHEAD_BYTES_MAX { lacking } else { 1 };
+        if room < needed {
+            self.buffer.reserve((lacking + ROOM_BYTES).clamp(READ_BYTES, AHEAD_BYTES_MAX));
+        }
+    }
+
+    /// Removes the first frame from the buffer, if it is complete.
+    fn parse(&mut self) -> Result<Parsed, FrameError> {
         // Another protocol may send less than a header, and then wait.
         match Protocol::of(&self.buffer) {
             None | Some(Protocol::Peer) => {}
@@ -227,7 +247,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             Some(other) => return Err(FrameError::Other(other)),
         }
         let Some(mut head) = self.buffer.get(..HEADER_BYTES) else {
-            return Ok(None);
+            return Ok(Parsed::Lacks(HEADER_BYTES - self.buffer.len()));
         };
         let magic = head.get_u16_le();
         let version = head.get_u8();
@@ -247,7 +267,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             return Err(FrameError::TooLong(total));
         }
         if self.buffer.len() < total {
-            return Ok(None);
+            return Ok(Parsed::Lacks(total - self.buffer.len()));
         }
         let mut frame = self.buffer.split_to(total).freeze();
         if checksum(&frame[..HEADER_BYTES + message_bytes]) != crc {
@@ -255,7 +275,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
         frame.advance(HEADER_BYTES);
         let message = frame.split_to(message_bytes);
-        Ok(Some(Frame { kind, message, entries: frame }))
+        Ok(Parsed::Frame(Frame { kind, message, entries: frame }))
     }
 }
 

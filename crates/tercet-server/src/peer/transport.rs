@@ -3,9 +3,8 @@
 //!
 //! With TLS, both sides of a link show a certificate of the same authority, which names their node.
 
-use std::cell::RefCell;
 use std::io::{self, IoSlice, Write as _};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustls::client::{Resumption, verify_server_name};
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -217,11 +216,11 @@ fn name_of(node: NodeId, fingerprint: &str) -> ServerName<'static> {
     node_name(node.slot(), fingerprint).try_into().expect("letters, digits and points are a name")
 }
 
-/// A dialled connection after its handshake. The driver writes to it without waiting.
+/// A dialled connection after its handshake. A write to it never waits.
 #[derive(Debug)]
 pub(crate) struct Transport {
     socket: TcpStream,
-    tls: Option<RefCell<ClientConnection>>,
+    tls: Option<Mutex<ClientConnection>>,
 }
 
 impl From<TcpStream> for Transport {
@@ -233,7 +232,7 @@ impl From<TcpStream> for Transport {
 impl From<client::TlsStream<TcpStream>> for Transport {
     fn from(stream: client::TlsStream<TcpStream>) -> Self {
         let (socket, tls) = stream.into_inner();
-        Self { socket, tls: Some(RefCell::new(tls)) }
+        Self { socket, tls: Some(Mutex::new(tls)) }
     }
 }
 
@@ -251,10 +250,9 @@ impl Transport {
     /// the last of them may stay here until the next call: see [`Self::is_waiting`].
     pub(crate) fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let mut socket = Unblocked(&self.socket);
-        let Some(tls) = &self.tls else {
+        let Some(mut tls) = self.tls() else {
             return socket.write_vectored(slices);
         };
-        let mut tls = tls.borrow_mut();
         while tls.wants_write() {
             tls.write_tls(&mut socket)?;
         }
@@ -263,7 +261,11 @@ impl Transport {
 
     /// Returns whether encrypted bytes wait for the socket.
     pub(crate) fn is_waiting(&self) -> bool {
-        self.tls.as_ref().is_some_and(|tls| tls.borrow().wants_write())
+        self.tls().is_some_and(|tls| tls.wants_write())
+    }
+
+    fn tls(&self) -> Option<MutexGuard<'_, ClientConnection>> {
+        Some(self.tls.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 

@@ -22,7 +22,6 @@ mod places;
 mod routes;
 #[cfg(test)]
 mod tests;
-mod threads;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -61,7 +60,6 @@ pub(crate) use self::origin::Origins;
 pub use self::origin::page_service;
 pub(crate) use self::places::OPERATORS;
 pub(crate) use self::routes::PortRoutes;
-pub(crate) use self::threads::ApiThread;
 
 /// How long an HTTP/1 connection may be idle, up to the end of the next request's headers. It is
 /// longer than the minute after which load balancers close theirs. The first request has

@@ -25,11 +25,11 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use tower::{Service as _, ServiceExt as _};
 
-use super::ApiThread;
 use crate::command::{Answered, DriverCommand, NodeProgress, Page};
 use crate::config::Limits;
 use crate::history::{History, Reporter};
 use crate::service::NodeHandle;
+use crate::threads::RuntimeThread;
 
 const MIB: usize = 1 << 20;
 /// How long to wait for an answer that must come.
@@ -458,7 +458,7 @@ async fn events_begin_with_the_request() {
 
 #[tokio::test]
 async fn connections_go_to_the_threads_in_turn() {
-    let threads = [(); 2].map(|()| ApiThread::start().unwrap());
+    let threads = [(); 2].map(|()| RuntimeThread::start("test").unwrap());
     let runtimes = threads.iter().map(|thread| thread.runtime.clone()).collect();
     let port = Port::open_on(Limits::default(), runtimes).await;
     let (release, released) = std::sync::mpsc::channel::<()>();

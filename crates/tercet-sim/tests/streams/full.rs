@@ -191,6 +191,27 @@ fn a_limited_stream_fills_no_disk_beside_small_records() {
     cluster.check("small", 1);
 }
 
+#[test]
+fn a_load_that_mostly_expires_fits_on_half_as_much_again() {
+    let (expiring, turns) = (500, 100);
+    let live_bytes = (expiring + turns) * LARGE as u64;
+    let mut cluster = Cluster::new(config(41));
+    cluster.limit_disks(live_bytes * 3 / 2);
+    let limits = Retention { records: Some(expiring), ..Retention::default() };
+    cluster.ask(vec![on("busy", Action::Create(limits))]).unwrap();
+    for _ in 0..turns {
+        for _ in 0..19 {
+            cluster.ask_unnamed(vec![append("busy", vec![0; LARGE].into(), None)]).unwrap();
+            run_ms(&mut cluster.world, 20);
+        }
+        cluster.write("kept", 1, LARGE);
+    }
+    cluster.settle();
+    let copied_bytes = cluster.cleaning().relocated_bytes;
+    assert!((1..live_bytes / 2).contains(&copied_bytes), "{copied_bytes}");
+    cluster.check("kept", 1);
+}
+
 /// The records from before the catalog count with their average size, and only the small ones are left.
 #[test]
 fn the_advised_deletion_is_enough_beside_plain_records() {

@@ -13,7 +13,7 @@ fn all_streams_of_a_large_catalog_expire_and_outlive_a_trim() {
         Vec::from_iter((0..STREAMS).map(|at| format!("s{at}"))),
         Retention { records: Some(1), ..Retention::default() },
     );
-    for part in names.chunks(OPERATIONS_MAX) {
+    for part in names.chunks(tercet_streams::SPLIT_OPERATIONS) {
         cluster.ask(part.iter().map(|it| on(it, Action::Create(limits))).collect()).unwrap();
     }
     // The first stream is always due, and must not keep the last one from its turn.

@@ -264,20 +264,19 @@ impl<'a> EntryBody<'a> {
         }
     }
 
-    /// Returns the body of an Append up to its batches, with room for `batch_bytes` more.
+    /// Appends the body of an Append up to its batches to `out`.
     pub(crate) fn encode(
+        out: &mut Vec<u8>,
         put_receipt: impl FnOnce(&mut Vec<u8>),
         changes: &[u8],
-        batch_bytes: usize,
-    ) -> Vec<u8> {
-        let mut out = Vec::with_capacity(192 + changes.len() + batch_bytes);
+    ) {
         // The lengths of the receipt and of the changes are filled in below.
+        let start = out.len();
         out.put_u64_le(0);
-        put_receipt(&mut out);
-        let lengths = [out.len() - 8, changes.len()].map(super::list::length);
-        out[..8].copy_from_slice(lengths.as_flattened());
+        put_receipt(out);
+        let lengths = [out.len() - start - 8, changes.len()].map(super::list::length);
+        out[start..start + 8].copy_from_slice(lengths.as_flattened());
         out.put_slice(changes);
-        out
     }
 
     pub(crate) fn changes(mut self) -> impl Iterator<Item = (u64, Change)> + use<'a> {
@@ -349,8 +348,8 @@ pub fn without_trims(entry: &Entry) -> Option<Vec<u8>> {
     for (id, change) in kept {
         change.encode(id, &mut changes);
     }
-    let mut out =
-        EntryBody::encode(|out| out.put_slice(body.receipt), &changes, body.batches.len());
+    let mut out = Vec::with_capacity(entry.body().len());
+    EntryBody::encode(&mut out, |out| out.put_slice(body.receipt), &changes);
     let has_survivors = |batch: &EncodedBatch<'_>| {
         batch.embedded().is_some_and(|embedded| embedded.records_before.is_some())
     };
@@ -382,5 +381,7 @@ pub fn without_limits(catalog: &Catalog) -> (Vec<u8>, usize) {
         }
         count += usize::from(is_limited || catalog.policy_of(stream).is_some());
     }
-    (EntryBody::encode(|out| Receipt::own(0).encode(&[], out), &changes, 0), count)
+    let mut body = Vec::new();
+    EntryBody::encode(&mut body, |out| Receipt::own(0).encode(&[], out), &changes);
+    (body, count)
 }

@@ -109,8 +109,8 @@ pub(crate) struct Cleaner {
     pub(super) copy_bytes: usize,
     /// The size of the copies in one entry. Large ones would leave much of a small segment unused.
     entry_bytes: usize,
-    /// The size of a group; `None` while space is short, because a group takes more, and may be
-    /// copied twice.
+    /// The size of a group; `None` while the disks are full or nearly so, because a group takes more
+    /// space, and may be copied twice.
     group_bytes: Option<usize>,
     /// The batches that the log has twice, because a leader failed within a group.
     duplicates: Duplicates,
@@ -122,6 +122,8 @@ pub(crate) struct Cleaner {
     /// The fewest dead bytes since the last rescue. Heads are dead, too, so another one would not
     /// free these.
     dead_min: u64,
+    /// The size of the dead batches that the scan has passed, until the throttle takes note of it.
+    pub(crate) passed_dead_bytes: u64,
     /// The entry up to which an operator wants the log cleaned.
     pub(crate) wanted: u64,
     /// The copied batches that begin with deleted records, by the ids of their streams.
@@ -145,6 +147,7 @@ impl Cleaner {
             duplicates: Duplicates::NONE,
             refused_at: 0,
             plain: PlainSizes::NONE,
+            passed_dead_bytes: 0,
             wanted: 0,
             rescue: None,
             dead_min: 0,
@@ -284,8 +287,8 @@ impl Cleaner {
         };
         // A group has a quarter of a segment, but one entry at least and `GROUP_BYTES` at most.
         let quarter = usize::try_from(view.sizes.segment / 4).unwrap_or(usize::MAX);
-        self.group_bytes =
-            (!self.is_short_of_space(view)).then(|| quarter.clamp(self.entry_bytes, GROUP_BYTES));
+        let has_space = !view.sizes.is_nearly_full() && !self.follows_refusal(view);
+        self.group_bytes = has_space.then(|| quarter.clamp(self.entry_bytes, GROUP_BYTES));
     }
 
     /// Goes back to skipping if the blocking batch has died, or if copies no longer fit.
@@ -332,12 +335,15 @@ impl Cleaner {
             && self.plan_copies(view, tally).is_some()
     }
 
-    /// Returns whether this disk will soon be full, a rescue goes on, or records were refused
-    /// within the last round and a disk still is. A full minority alone is no reason for all nodes
-    /// to copy.
+    /// Returns whether this disk will soon be full, or the disks have been full.
     pub(crate) fn is_short_of_space(&self, view: &LeaderView<'_>) -> bool {
-        view.sizes.is_short()
-            || self.rescue.is_some()
+        view.sizes.is_short() || self.follows_refusal(view)
+    }
+
+    /// Returns whether a rescue goes on, or records were refused within the last round and a disk
+    /// is still full. A full minority alone is no reason for all nodes to copy.
+    fn follows_refusal(&self, view: &LeaderView<'_>) -> bool {
+        self.rescue.is_some()
             || self.refused_at >= view.log.first_index() && view.node.has_full_peers
     }
 
@@ -487,6 +493,8 @@ impl Cleaner {
                 waiting_bytes = 0;
             }
             waiting_bytes += bytes_of(&live);
+            let body_bytes = entry.map_or(0, |entry| entry.body().len());
+            self.passed_dead_bytes += body_bytes.saturating_sub(bytes_of(&live)) as u64;
             self.note_copies(catalog, entry, &live);
             waiting.extend(live);
             self.scanned = index;

@@ -75,7 +75,7 @@ pub(crate) fn relocate(
 impl NewEntry {
     /// Returns whether it has copies, and must be appended together with the next entry.
     pub fn is_continued(&self) -> bool {
-        self.kind == KIND_RELOCATE && self.body.starts_with(&[0; 8])
+        self.kind == KIND_RELOCATE && self.body().starts_with(&[0; 8])
     }
 }
 

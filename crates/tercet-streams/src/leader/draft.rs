@@ -31,7 +31,7 @@ mod streams;
 
 use std::sync::Arc;
 
-use tercet_wal::{KIND_APPEND, KIND_RECORDS};
+use tercet_wal::{ENTRY_HEADER_BYTES, KIND_APPEND, KIND_RECORDS};
 
 use self::operations::OperationContext;
 pub(crate) use self::streams::changed_settings;
@@ -43,6 +43,8 @@ use crate::{Action, DEFAULT_ID, Name, Operation, StreamRefusal, TrimTo};
 
 /// The maximum length of the body of an entry. A peer receives it in one message.
 const BODY_BYTES_MAX: usize = (16 << 20) - (32 << 10);
+/// Room for the header of an entry and for a receipt, apart from its results.
+const FRONT_BYTES: usize = 256;
 /// The size of an entry's changes from which it [is large](Draft::is_large).
 const OWN_CHANGE_BYTES_MAX: usize = 1 << 20;
 /// The last defence against a value that a request can hold, and an entry cannot.
@@ -199,20 +201,31 @@ impl<'a> Draft<'a> {
     pub(crate) fn finish(mut self) -> Result<NewEntry, StreamRefusal> {
         let Receipt { time_of_day_ms, client, .. } = &self.receipt;
         let put_receipt = |out: &mut _| self.receipt.encode(&self.results, out);
-        let mut body = EntryBody::encode(put_receipt, &self.changes, self.batch_bytes);
-        if body.len() + self.batch_bytes > BODY_BYTES_MAX {
+        let content_bytes = size_of_val(&self.results[..]) + self.changes.len() + self.batch_bytes;
+        let mut frame = Vec::with_capacity(FRONT_BYTES + content_bytes);
+        frame.resize(ENTRY_HEADER_BYTES, 0);
+        EntryBody::encode(&mut frame, put_receipt, &self.changes);
+        if frame.len() - ENTRY_HEADER_BYTES + self.batch_bytes > BODY_BYTES_MAX {
             return Err(StreamRefusal::Invalid(
                 "the request takes more than 16 MiB in the log: split it",
             ));
         }
         for DraftedBatch { span, greatest_ms, content } in &self.batches {
-            EncodedBatch::encode(&mut body, span, (*greatest_ms, *time_of_day_ms), client, content);
+            EncodedBatch::encode(
+                &mut frame,
+                span,
+                (*greatest_ms, *time_of_day_ms),
+                client,
+                content,
+            );
         }
         // Followers would drop such an entry, and a single node would commit what it cannot read.
-        if !EntryBody::split(KIND_APPEND, &body).is_some_and(EntryBody::decodes) {
+        if !EntryBody::split(KIND_APPEND, &frame[ENTRY_HEADER_BYTES..])
+            .is_some_and(EntryBody::decodes)
+        {
             return Err(UNDECODABLE);
         }
-        Ok(self.entry(KIND_APPEND, body))
+        Ok(NewEntry { body_at: ENTRY_HEADER_BYTES, ..self.entry(KIND_APPEND, frame) })
     }
 
     /// Encodes the draft of these operations, which only append values to `default`, as a plain

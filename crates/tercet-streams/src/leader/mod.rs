@@ -235,8 +235,8 @@ impl<F: DiskFile> Streams<F> {
         write: &StreamWrite<'_>,
     ) -> Result<Proposal, NoEntry> {
         if let Some(excess) = write.operations().get(OPERATIONS_MAX) {
-            const { assert!(OPERATIONS_MAX == 300, "the message names it") };
-            let why = StreamRefusal::Invalid("the request has too many parts, over 300: split it");
+            const { assert!(OPERATIONS_MAX == 1300, "the message names it") };
+            let why = StreamRefusal::Invalid("the request has too many parts, over 1300: split it");
             return Err(NoEntry::of(&excess.stream)(why));
         }
         // The next tick reports why this fails.
@@ -333,7 +333,7 @@ impl<F: DiskFile> Streams<F> {
         leader.expiry.take_back(wal.last_index());
         leader.compactor.take_back(wal.last_index());
         if entry.kind == KIND_RELOCATE {
-            leader.cleaner.take_back(entry.body.len(), wal.last_index());
+            leader.cleaner.take_back(entry.body().len(), wal.last_index());
         }
     }
 

@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use tercet_wal::ENTRY_HEADER_BYTES;
+use bytes::BytesMut;
+use tercet_wal::{ENTRY_HEADER_BYTES, Entry, EntryHeader};
 
 use crate::cuts::Unknown;
 use crate::format::plain;
@@ -11,6 +12,9 @@ use crate::{
     Action, ClientName, ConsumerName, GroupChange, Name, Operation, QueueAction, Sequence,
     StreamError, StreamRefusal, TransactionRequest, TransactionStep, TrimTo,
 };
+
+/// The least size of an allocation for entries, in bytes. Smaller ones share it.
+const ARENA_BYTES: usize = 64 << 10;
 
 /// The sender of a [`StreamWrite`], for its [receipt](crate::format::Receipt).
 #[derive(Clone, Copy, Debug)]
@@ -146,8 +150,10 @@ pub struct NewEntry {
     pub kind: u8,
     /// The number of new records of `default`, for the header.
     pub record_count: u32,
-    pub(super) body: Vec<u8>,
-    /// The request whose values follow `body`. So they are copied only once, into the entry.
+    /// The body, from `body_at` on. Before that, there may be room for the header.
+    pub(super) buffer: Vec<u8>,
+    pub(super) body_at: usize,
+    /// The request whose values follow `buffer`. So they are copied only once, into the entry.
     pub(super) values: Option<Arc<[Operation]>>,
     /// The entry has changed the leader's catalog already. If it is not appended, all edits after
     /// so many are taken back.
@@ -157,18 +163,37 @@ pub struct NewEntry {
 impl NewEntry {
     /// Returns an entry that changes no stream.
     pub const fn new(kind: u8, body: Vec<u8>) -> Self {
-        Self { kind, record_count: 0, body, values: None, savepoint: None }
+        Self { kind, record_count: 0, buffer: body, body_at: 0, values: None, savepoint: None }
+    }
+
+    /// Returns the body, without the values of a plain entry.
+    pub(super) fn body(&self) -> &[u8] {
+        &self.buffer[self.body_at..]
     }
 
     /// Returns the body in pieces.
     pub fn pieces(&self) -> impl Iterator<Item = &[u8]> {
         let records = self.values.as_ref().map_or(&[][..], |operations| operations[0].records());
-        std::iter::once(&self.body[..]).chain(plain::values_in(records))
+        std::iter::once(self.body()).chain(plain::values_in(records))
     }
 
     /// Returns the length of the entry with its header.
     pub fn bytes(&self) -> usize {
         ENTRY_HEADER_BYTES + self.pieces().map(<[u8]>::len).sum::<usize>()
+    }
+
+    /// Encodes it with this header. A large one stays in its buffer, if that has room for the
+    /// header. Others are copied into `arena`, so that one allocation serves many.
+    pub fn into_entry(self, header: &EntryHeader, arena: &mut BytesMut) -> Entry {
+        let bytes = self.bytes();
+        if bytes >= ARENA_BYTES && self.body_at == ENTRY_HEADER_BYTES {
+            assert!(self.values.is_none(), "the buffer has all of the body");
+            return Entry::new_in_place(header, self.buffer);
+        }
+        if arena.capacity() < bytes {
+            arena.reserve(bytes.max(ARENA_BYTES));
+        }
+        Entry::new_in(arena, header, self.pieces())
     }
 }
 

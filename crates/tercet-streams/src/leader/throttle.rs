@@ -30,10 +30,13 @@ use crate::{Action, ClientName, DEFAULT_ID, Name, Streams};
 /// A pass repays this part of what it reads. It reads its base once and its tail twice, so a stream
 /// whose tail was as large as its base grows by half of that meanwhile.
 const PASS_PART: u64 = 6;
-/// While space is tight, a pass and the cleaner repay only this part. So a round through the log
+/// While space is tight, a pass and the cleaner repay only this part. So a round through a live log
 /// adds less than half of the reserve. A catalog that lags repays as much, which keeps small
 /// writers out of debt.
 const TIGHT_PART: u64 = 32;
+/// The cleaner also repays this part of the dead bytes that it passes. They need no copies, so new
+/// records can have some of the room that is kept for those.
+const DEAD_PART: u64 = 2;
 /// The most bytes that the catalog may lag before heavy writers wait for it.
 const UNREAD_MAX: u64 = 16 << 20;
 /// The burst is half a segment, and this at least.
@@ -118,9 +121,9 @@ impl Throttle {
         }
     }
 
-    pub(crate) fn note_cleaning(&mut self, read_bytes: u64) {
+    pub(crate) fn note_cleaning(&mut self, read_bytes: u64, dead_bytes: u64) {
         if self.arrears.cleaning {
-            self.repay(read_bytes / TIGHT_PART);
+            self.repay(read_bytes / TIGHT_PART + dead_bytes / DEAD_PART);
         }
     }
 
@@ -234,5 +237,21 @@ impl<F: DiskFile> Streams<F> {
         let slowed = throttle.debts.iter().filter(|(_, debt)| debt.left > throttle.burst());
         let ids = BTreeSet::from_iter(slowed.map(|(id, _)| *id).chain(backlogs.held()));
         ids.into_iter().filter_map(|id| self.catalog.topic_name(id).cloned()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dead_bytes_repay_far_more_than_live_ones() {
+        for (dead_bytes, repaid) in [(0, 100), (3200, 1700)] {
+            let mut throttle = Throttle::default();
+            throttle.plan(Sizes::default(), Arrears { cleaning: true, ..Arrears::default() });
+            throttle.debts.insert(1, Debt { left: 1 << 30, ..Debt::default() });
+            throttle.note_cleaning(3200, dead_bytes);
+            assert_eq!(throttle.debts[&1].repaid, repaid);
+        }
     }
 }

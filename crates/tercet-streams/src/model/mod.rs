@@ -38,7 +38,7 @@ pub(crate) use self::name::PARTITIONS_MAX_V4;
 pub use self::name::{DEFAULT_STREAM, NAME_BYTES_MAX, Name, PARTITIONS_MAX};
 pub use self::operation::{
     Action, ExpectedSettings, GROUP_NOTE_BYTES_MAX, NOTE_BYTES_MAX, OPERATIONS_MAX, Operation,
-    Position, Retention, Sequence, SettingChanges, StreamInfo, TrimTo,
+    Position, Retention, SPLIT_OPERATIONS, Sequence, SettingChanges, StreamInfo, TrimTo,
 };
 pub use self::partitioning::{LiveKey, Reach, partition_of};
 pub use self::queue::{

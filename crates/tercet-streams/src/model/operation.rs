@@ -17,8 +17,11 @@ use crate::format::kafka::{ImportedBatch, RecordBatch};
 pub const NOTE_BYTES_MAX: usize = 255;
 /// The maximum length of the note of a group's offset, as in Kafka.
 pub const GROUP_NOTE_BYTES_MAX: usize = 4096;
-/// The maximum number of operations in a request: 100 each of appends, positions and trims.
-pub const OPERATIONS_MAX: usize = 300;
+/// The maximum number of operations in a request: an append for each partition of the widest topic,
+/// and 100 each of positions, trims and acknowledgements.
+pub const OPERATIONS_MAX: usize = 1300;
+/// The operations in each request, if a node splits a large change. A leader of 0.4.0 takes no more.
+pub const SPLIT_OPERATIONS: usize = 300;
 
 /// New values of settings, by their names. `None` removes one.
 pub type SettingChanges = Vec<(String, Option<String>)>;

@@ -118,6 +118,18 @@ fn the_cleaner_copies_only_when_that_pays() {
     }
 }
 
+/// A reader of one stream would otherwise have to read the other, too.
+#[test]
+fn streams_share_an_entry_only_on_a_disk_that_is_nearly_full() {
+    for (spare, expected) in [(8, "copy 1, copy 1, trim 3"), (6, "copy 2, trim 3")] {
+        let mut at = situation(&format!("AB{}", "Lx".repeat(19)));
+        at.spare = spare * SEGMENT;
+        let mut cleaner = Cleaner::new(at.catalog.index);
+        assert!(cleaner.is_short_of_space(&at.view()));
+        assert_eq!(clean(&mut at, &mut cleaner), expected);
+    }
+}
+
 #[test]
 fn copying_goes_on_when_a_member_makes_no_progress() {
     let mut at = situation("LxLxxxxxxxxxxxxxxxxx");

@@ -33,7 +33,8 @@ fn batch(stream: u64, first_seq: u64, bytes_before: u64) -> Vec<u8> {
 }
 
 fn with(changes: &[u8], batches: &[u8]) -> Entry {
-    let body = EntryBody::encode(|out| Receipt::own(0).encode(&[], out), changes, 0);
+    let mut body = Vec::new();
+    EntryBody::encode(&mut body, |out| Receipt::own(0).encode(&[], out), changes);
     entry(6, KIND_APPEND, (1, 0), &[&body, batches])
 }
 

@@ -44,7 +44,8 @@ pub(super) fn right_for(method: &Method, path: &str) -> Option<Right> {
             "GET" | "HEAD",
             ["metrics"] | ["v1", "status" | "explain" | "permissions" | "clients"],
         )
-        | ("GET" | "HEAD", ["v1", "streams" | "topics" | "groups" | "queues", ..]) => Right::Read,
+        | ("GET" | "HEAD", ["v1", "streams" | "topics" | "groups" | "queues", ..])
+        | ("POST", ["v1", "topics", _, "read"]) => Right::Read,
         ("POST", ["v1", "append"] | ["v1", "streams", _, "records"]) => Right::Append,
         ("PUT" | "PATCH" | "DELETE", ["v1", "streams", _])
         | ("POST", ["v1", "streams", _, "compact"] | ["v1", "groups", _, "reset"])

@@ -22,7 +22,10 @@ pub(crate) async fn show(args: StreamsArgs, json: bool) -> anyhow::Result<u8> {
     let Some(name) = args.name else {
         let mut streams = list(&client, &args).await?;
         streams.retain(|stream| has_part(stream.partition().0, args.contains.as_deref()));
-        streams.sort_by(|a, b| a.partition().cmp(&b.partition()));
+        streams.sort_by_cached_key(|stream| {
+            let (topic, number) = stream.partition();
+            (topic.to_owned(), number)
+        });
         let mut topics =
             Vec::from_iter(streams.chunk_by(|a, b| a.partition().0 == b.partition().0));
         topics.sort_by_cached_key(|partitions| rank(partitions, args.sort));

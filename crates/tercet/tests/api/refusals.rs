@@ -17,7 +17,7 @@ fn each_node_gives_the_same_refusal() {
         start_empty(cluster)?;
         let request = json!({
             "trims": vec![json!({"stream": "t", "keep": 1}); 100],
-            "appends": vec![json!({"stream": "t", "records": [{"value": "v"}]}); 100],
+            "appends": vec![json!({"stream": "t", "records": [{"value": "v"}]}); 1001],
             "positions": vec![json!({"stream": "t", "consumer": "c", "next_seq": 1}); 100],
             "acks": [{"queue": "q", "stream": "t", "lease_id": "0123456789abcdef", "accept": [1]}],
         });
@@ -25,7 +25,7 @@ fn each_node_gives_the_same_refusal() {
             let answer =
                 http(&address, "POST /v1/append", "application/json", &request.to_string());
             let answer = answer.unwrap_or_else(|error| error.to_string());
-            for part in ["TOO_LARGE", "not_appended", "301 appends", "300 are allowed"] {
+            for part in ["TOO_LARGE", "not_appended", "1001 appends", "1000 are allowed"] {
                 ensure!(answer.contains(part), "{address}: no {part:?} in {answer}");
             }
 

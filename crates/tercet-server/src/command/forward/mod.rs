@@ -362,7 +362,7 @@ mod tests {
             (encoded(|wire| wire.client = "\n".to_owned()), "its client"),
             (encoded(|wire| wire.expect_next = Some(1)), "another request as well"),
             (encoded(|wire| wire.operations[0].clear()), "an operation is unknown"),
-            (encoded(|wire| wire.operations.resize(301, Bytes::new())), "300 are"),
+            (encoded(|wire| wire.operations.resize(1301, Bytes::new())), "1300 are"),
             ([valid.encode_to_vec(), vec![0xff]].concat(), "cannot read"),
         ] {
             let (id, request) = decode_submit(message.into());

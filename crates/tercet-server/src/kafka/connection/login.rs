@@ -91,7 +91,7 @@ fn admit(endpoint: &Endpoint, arrival: &Arrival) -> Result<Client, ApiError> {
     // one. No request for a transaction is older: a client first waits for the versions or a login.
     let opened_at = context.node.catalog_index.load(Ordering::Relaxed);
     Ok(Client {
-        read_requests: port.read_requests.share_of(&principal.name),
+        read_requests: context.intake.read_requests.share_of(&principal.name),
         port,
         listener,
         context,

@@ -91,7 +91,7 @@ impl Chunk {
         bytes_max: usize,
         mode: Mode,
     ) -> Result<Vec<Result<Self, ApiError>>, ApiError> {
-        let (pages, taken) = read_many(node, ranges, bytes_max, mode).await?;
+        let (pages, taken) = read_many(node, ranges, bytes_max, mode, 0).await?;
         let taken = Arc::new(taken);
         Ok(pages.into_iter().map(|page| Ok(Self::new(page?, Arc::clone(&taken)))).collect())
     }

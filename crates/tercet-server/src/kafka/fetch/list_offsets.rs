@@ -75,7 +75,7 @@ impl Client {
         // The first range of a read always gets its record, so the loop ends.
         while found.len() < ranges.len() {
             let rest = &ranges[found.len()..];
-            let pages = match read_many(self.node(), rest, READ_BYTES_MAX, mode).await {
+            let pages = match read_many(self.node(), rest, READ_BYTES_MAX, mode, 0).await {
                 Ok((pages, _)) => pages,
                 Err(error) => rest.iter().map(|_| Err(error.clone())).collect(),
             };

@@ -1,38 +1,37 @@
 //! The links that this node dials, and on which it sends.
 //!
-//! The driver queues frames and writes what the socket takes at once. The link's task (`dial`)
-//! connects, writes the rest, and connects again when the connection ends. A *route* is an address
-//! at which the peer may be found. A link has several, the best one first.
+//! The link's task (`dial`) connects, gives the driver an [`Outbox`] for the connection, and
+//! connects again when that ends. A *route* is an address at which the peer may be found. A link
+//! has several, the best one first.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
-use std::io::{self, IoSlice};
+use std::collections::BTreeMap;
+use std::io;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use prost::Message as _;
 use tercet_raft::NodeId;
 use tercet_replica::Route;
 use tokio::net::{TcpStream, lookup_host};
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::outbox::Outbox;
 use super::{HELLO_TIMEOUT, LinkEvent, RETRY_FIRST, RETRY_MAX, outdated, set_options, write};
 use crate::peer::frame::{self, FrameKind, FrameReader};
 use crate::peer::hello::{Channel, HELLO_BYTES_MAX, HelloReply, Local, Remote};
 use crate::peer::transport::{PeerSocket, Tls, Transport};
 
-/// The most bytes that wait for one link. Further frames are dropped, and the protocol repeats
-/// them.
-const QUEUE_BYTES_MAX: usize = 96 << 20;
 /// How long a TCP connection may take to open. With the pause after it, this bounds the time
 /// between two attempts. An empty node listens for longer than that before it forms a cluster.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1250);
-/// The most pieces of the queue that one write takes.
-const WRITE_PIECES_MAX: usize = 64;
 /// The time between the first attempts on two routes.
 const NEXT_ROUTE: Duration = Duration::from_millis(50);
 
@@ -43,21 +42,12 @@ pub(crate) struct DialledLink {
     pub(super) routes: RefCell<Vec<Route>>,
     /// The peer at the other end of the connection; `None` while the link is down.
     pub(super) reached: RefCell<Option<Remote>>,
-    pub(super) state: RefCell<DialledState>,
-    /// Wakes the link's task: bytes wait, the connection is broken, or the routes have changed.
-    wake: Notify,
-}
-
-#[derive(Debug, Default)]
-pub(super) struct DialledState {
     /// The connection; `None` while the link is down.
-    pub(super) stream: Option<Rc<Transport>>,
-    /// The bytes that the connection has not taken yet.
-    queue: VecDeque<Bytes>,
-    /// The sum of the lengths in `queue`.
-    pub(super) queue_bytes: usize,
+    pub(super) outbox: RefCell<Option<Arc<Outbox>>>,
     /// The error for which the link's task must close the connection.
-    broken: Option<io::Error>,
+    broken: RefCell<Option<io::Error>>,
+    /// Wakes the link's task: the connection is broken, or the routes have changed.
+    wake: Notify,
 }
 
 impl DialledLink {
@@ -65,7 +55,8 @@ impl DialledLink {
         Self {
             routes: RefCell::new(routes),
             reached: RefCell::default(),
-            state: RefCell::default(),
+            outbox: RefCell::default(),
+            broken: RefCell::default(),
             wake: Notify::new(),
         }
     }
@@ -87,86 +78,32 @@ impl DialledLink {
     /// Queues a frame, which [`Self::pump`] then writes. Returns `false` if the frame is lost,
     /// because the link is down or its queue is full.
     pub(crate) fn send(&self, pieces: Vec<Bytes>) -> bool {
-        let mut state = self.state.borrow_mut();
-        let bytes: usize = pieces.iter().map(Bytes::len).sum();
-        if state.stream.is_none() || state.queue_bytes + bytes > QUEUE_BYTES_MAX {
-            return false;
-        }
-        state.queue_bytes += bytes;
-        state.queue.extend(pieces.into_iter().filter(|piece| !piece.is_empty()));
-        true
+        self.outbox.borrow().as_ref().is_some_and(|outbox| outbox.push(pieces))
     }
 
-    /// Writes as much of the queue as the socket takes. The driver calls this after a batch of
-    /// sends.
+    /// Lets the queued frames leave, and does not wait for them.
     pub(crate) fn pump(&self) {
-        let mut state = self.state.borrow_mut();
-        let Some(stream) = state.stream.clone() else {
-            return;
-        };
-        while state.is_waiting() {
-            let written = {
-                let slices: Vec<IoSlice<'_>> = state
-                    .queue
-                    .iter()
-                    .take(WRITE_PIECES_MAX)
-                    .map(|piece| IoSlice::new(piece))
-                    .collect();
-                stream.try_write(&slices)
-            };
-            match written {
-                Ok(n) => state.advance(n),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                Err(error) => {
-                    state.broken = Some(error);
-                    break;
-                }
-            }
-        }
-        if state.is_waiting() || state.broken.is_some() {
-            self.wake.notify_one();
+        if let Some(outbox) = &*self.outbox.borrow()
+            && let Err(error) = outbox.pump()
+        {
+            self.close(error);
         }
     }
 
     /// Breaks the connection as if the other side had closed it.
     pub(super) fn reset(&self) {
-        self.state.borrow_mut().broken = Some(io::ErrorKind::ConnectionReset.into());
+        self.close(io::ErrorKind::ConnectionReset.into());
+    }
+
+    fn close(&self, why: io::Error) {
+        self.broken.replace(Some(why));
         self.wake.notify_one();
     }
 
-    /// Begins with an empty queue on this connection, or marks the link as down.
-    pub(super) fn install(&self, stream: Option<Rc<Transport>>) {
-        *self.state.borrow_mut() = DialledState { stream, ..DialledState::default() };
-    }
-
-    pub(super) fn is_waiting(&self) -> bool {
-        self.state.borrow().is_waiting()
-    }
-
-    fn take_broken(&self) -> Option<io::Error> {
-        self.state.borrow_mut().broken.take()
-    }
-}
-
-impl DialledState {
-    /// Returns whether there are bytes that the socket has not taken yet.
-    pub(super) fn is_waiting(&self) -> bool {
-        !self.queue.is_empty() || self.stream.as_ref().is_some_and(|stream| stream.is_waiting())
-    }
-
-    /// Removes bytes from the queue that the connection has taken.
-    fn advance(&mut self, mut written: usize) {
-        self.queue_bytes -= written;
-        while written > 0 {
-            let front = self.queue.front_mut().expect("what was written was queued");
-            if front.len() <= written {
-                written -= front.len();
-                self.queue.pop_front();
-            } else {
-                front.advance(written);
-                written = 0;
-            }
-        }
+    /// Begins to use this connection, or marks the link as down.
+    pub(super) fn install(&self, outbox: Option<Arc<Outbox>>) {
+        self.outbox.replace(outbox);
+        self.broken.take();
     }
 }
 
@@ -177,6 +114,7 @@ pub(super) async fn dial(
     channel: Channel,
     local: Rc<Local>,
     events: mpsc::UnboundedSender<LinkEvent>,
+    sender: Handle,
 ) {
     let mut pause = RETRY_FIRST;
     loop {
@@ -196,15 +134,15 @@ pub(super) async fn dial(
         let why = match attempt {
             Ok((stream, remote)) => {
                 pause = RETRY_FIRST;
-                let stream = Rc::new(stream);
-                link.install(Some(Rc::clone(&stream)));
+                let outbox = Arc::new(Outbox::new(stream));
+                link.install(Some(Arc::clone(&outbox)));
                 let address = remote.home.clone();
                 link.reached.replace(Some(remote.clone()));
                 if events.send(LinkEvent::Up(remote)).is_err() {
                     return;
                 }
                 let error = tokio::select! {
-                    error = keep(&link, stream.socket()) => error,
+                    error = keep(&link, &outbox, &sender) => error,
                     () = outdated(replaced, local.node, peer) => {
                         io::Error::other("this node has new secrets or certificates")
                     }
@@ -307,10 +245,9 @@ async fn shake_hands(
 /// Sends a short frame on a connection of its own. A new socket takes it at once.
 pub(super) async fn send_once(to: NodeId, route: Route, pieces: Vec<Bytes>, local: &Local) {
     if let Ok((stream, _)) = connect(to, Channel::Control, &[route], local).await {
-        let link = DialledLink::new(Vec::new());
-        link.install(Some(Rc::new(stream)));
-        link.send(pieces);
-        link.pump();
+        let outbox = Outbox::new(stream);
+        outbox.push(pieces);
+        let _ = outbox.pump();
     }
 }
 
@@ -337,11 +274,16 @@ pub(super) async fn say_hello<S: PeerSocket>(
     Ok((reader.into_stream(), remote))
 }
 
-/// Writes what the driver could not, until the connection ends. Returns the reason for its end.
-pub(super) async fn keep(link: &DialledLink, stream: &TcpStream) -> io::Error {
+/// Lets the thread `sender` write what the driver hands over, until the connection ends. Returns the
+/// reason for its end.
+pub(super) async fn keep(link: &DialledLink, outbox: &Arc<Outbox>, sender: &Handle) -> io::Error {
+    // The set aborts its task when it is dropped.
+    let mut writing = JoinSet::new();
+    writing.spawn_on(Arc::clone(outbox).write_handed_over(), sender);
+    let stream = outbox.transport.socket();
     let mut scratch = [0; 64];
     loop {
-        if let Some(error) = link.take_broken() {
+        if let Some(error) = link.broken.take() {
             return error;
         }
         tokio::select! {
@@ -358,12 +300,7 @@ pub(super) async fn keep(link: &DialledLink, stream: &TcpStream) -> io::Error {
                     Err(error) => return error,
                 }
             }
-            ready = stream.writable(), if link.is_waiting() => {
-                if let Err(error) = ready {
-                    return error;
-                }
-                link.pump();
-            }
+            Some(ended) = writing.join_next() => return ended.unwrap_or_else(io::Error::other),
             () = link.wake.notified() => {}
         }
     }

@@ -1,9 +1,9 @@
 //! The links of a node. It sends on those that it dialled and receives on those that it accepted.
-//! All links run on the driver thread, so no state is shared between threads.
+//! The links run on the driver thread, except that a thread of their own sends large frames.
 //!
 //! The driver never waits for a socket. [`DialledLink::send`] queues a frame, and
-//! [`DialledLink::pump`] writes as much as the socket takes. The link's task writes the rest later.
-//! A leader's entries are thus in flight before its own disk write begins.
+//! [`DialledLink::pump`] lets it leave. A leader's entries are thus in flight while its own disk
+//! writes them.
 //!
 //! A node dials each peer twice: a *control* link for votes and heartbeats, and a *bulk* link for
 //! entries. A peer is named by its *slot*, the number that a new machine may take over. Its
@@ -11,6 +11,7 @@
 
 mod accept;
 mod dial;
+mod outbox;
 #[cfg(test)]
 mod tests;
 
@@ -41,6 +42,7 @@ use super::frame::{self, Frame, FrameKind};
 use super::hello::{CallingPeer, Channel, Local, Remote};
 use super::transport::PeerSocket;
 use super::wire;
+use crate::threads::RuntimeThread;
 
 /// How long the handshakes may take, and the look-up of a name.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(3);
@@ -99,6 +101,8 @@ pub(crate) struct Links {
     accepted: Rc<RefCell<AcceptedLinks>>,
     /// The tasks of the links. They are aborted when this value is dropped.
     tasks: JoinSet<()>,
+    /// Writes the frames that the driver hands over.
+    sender: RuntimeThread,
 }
 
 /// The sending ends of a [`Mailbox`].
@@ -119,7 +123,14 @@ pub(crate) struct Mailbox {
 
 impl Links {
     /// Starts to accept the connections of peers. Must run inside a `LocalSet`.
-    pub(crate) fn start(local: &Rc<Local>, listener: Rc<TcpListener>) -> (Self, Mailbox) {
+    ///
+    /// # Errors
+    /// Fails if the system cannot start a thread.
+    pub(crate) fn start(
+        local: &Rc<Local>,
+        listener: Rc<TcpListener>,
+    ) -> io::Result<(Self, Mailbox)> {
+        let sender = RuntimeThread::start("tercet-send")?;
         let (control, control_rx) = mpsc::channel(INBOX);
         let (bulk, bulk_rx) = mpsc::channel(INBOX);
         let (events, events_rx) = mpsc::unbounded_channel();
@@ -131,7 +142,7 @@ impl Links {
         let mailbox = Mailbox { control: control_rx, bulk: bulk_rx, events: events_rx };
         let local = Rc::clone(local);
         let outgoing = BTreeMap::new();
-        (Self { free_space: None, local, events, outgoing, accepted, tasks }, mailbox)
+        Ok((Self { free_space: None, local, events, outgoing, accepted, tasks, sender }, mailbox))
     }
 
     /// Dials these peers from now on, and closes the links to all others.
@@ -146,7 +157,9 @@ impl Links {
                     let link = Rc::new(DialledLink::new(routes.clone()));
                     let local = Rc::clone(&self.local);
                     let events = self.events.clone();
-                    self.tasks.spawn_local(dial(Rc::clone(&link), *peer, channel, local, events));
+                    let sender = self.sender.runtime.clone();
+                    let task = dial(Rc::clone(&link), *peer, channel, local, events, sender);
+                    self.tasks.spawn_local(task);
                     link
                 });
             }
@@ -165,8 +178,7 @@ impl Links {
     pub(crate) fn is_plain(&self, peer: NodeId) -> bool {
         let mut links =
             Channel::ALL.iter().filter_map(|channel| self.outgoing.get(&(peer, *channel)));
-        links
-            .any(|link| link.state.borrow().stream.as_ref().is_some_and(|stream| !stream.has_tls()))
+        links.any(|link| link.outbox.borrow().as_ref().is_some_and(|it| !it.transport.has_tls()))
     }
 
     /// Sends one message to `address`, on a connection of its own. This answers a machine that the
@@ -224,7 +236,8 @@ impl Links {
 
     /// Returns how many bytes wait for the sockets of all links together.
     pub(crate) fn queued_bytes(&self) -> usize {
-        self.outgoing.values().map(|link| link.state.borrow().queue_bytes).sum()
+        let of_link = |link: &Rc<DialledLink>| Some(link.outbox.borrow().as_ref()?.queued_bytes());
+        self.outgoing.values().filter_map(of_link).sum()
     }
 
     /// Returns how many bytes of incomplete frames all accepted links hold together.
@@ -240,7 +253,7 @@ impl Links {
         }
     }
 
-    /// Writes as much as the sockets of all links take.
+    /// Lets the queued frames of all links leave.
     pub(crate) fn pump(&self) {
         for link in self.outgoing.values() {
             link.pump();

@@ -1,4 +1,5 @@
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, DuplexStream, duplex};
@@ -7,6 +8,7 @@ use tokio::task::{JoinHandle, LocalSet};
 use super::super::hello::tests::local;
 use super::accept::*;
 use super::dial::*;
+use super::outbox::Outbox;
 use super::*;
 use crate::peer::frame::FrameReader;
 use crate::peer::hello::{HELLO_BYTES_MAX, HelloReply};
@@ -106,9 +108,10 @@ fn a_control_link_takes_no_long_frames() {
     });
 }
 
-/// The driver never waits, so a link writes in pieces whatever the socket does not take at once.
+/// Short frames and long ones take turns, so the driver and the sending thread do, too.
 #[test]
 fn a_full_socket_loses_nothing() {
+    let sender = RuntimeThread::start("test").unwrap();
     run(async {
         let secret = Secret::random();
         for secret in [None, Some(secret)] {
@@ -128,27 +131,27 @@ fn a_full_socket_loses_nothing() {
             let peer = NodeId::new(2).unwrap();
             let routes = [Route { address, disk: None }];
             let (stream, _) = connect(peer, Channel::Bulk, &routes, &one).await.unwrap();
-            let (link, stream) = (Rc::new(DialledLink::new(Vec::new())), Rc::new(stream));
-            link.install(Some(Rc::clone(&stream)));
-            let frames = 16_u8;
-            for frame in 0..frames {
-                let mut pieces = Vec::new();
-                frame::encode(FrameKind::Forward, &vec![frame; 1 << 20], &[], &mut pieces);
-                assert!(link.send(pieces));
-                link.pump();
+            let link = Rc::new(DialledLink::new(Vec::new()));
+            let outbox = Arc::new(Outbox::new(stream));
+            link.install(Some(Arc::clone(&outbox)));
+            let (kept, sender) = (Rc::clone(&link), sender.runtime.clone());
+            tokio::task::spawn_local(async move { keep(&kept, &outbox, &sender).await });
+            // No socket takes the first two rounds at once.
+            let long_and_short = [1 << 20, 10].repeat(16);
+            let rounds = [vec![vec![16_000; 1000], long_and_short], vec![vec![70_000, 1, 2]; 100]];
+            for sizes in rounds.concat() {
+                let messages =
+                    (0..=u8::MAX).cycle().zip(sizes).map(|(byte, size)| vec![byte; size]);
+                for message in messages.clone() {
+                    assert!(link.send(vec![framed(FrameKind::Forward, &message).into()]));
+                    link.pump();
+                }
+                for message in messages {
+                    let received = host.mailbox.bulk.recv().await.unwrap().body;
+                    let MessageBody::Forward(received) = received else { panic!("{received:?}") };
+                    assert!(<Vec<u8>>::decode(received.message).unwrap() == message);
+                }
             }
-            assert!(link.is_waiting(), "no socket takes 16 MiB at once");
-            let task = Rc::clone(&link);
-            tokio::task::spawn_local(async move { keep(&task, stream.socket()).await });
-            for frame in 0..frames {
-                let MessageBody::Forward(received) = host.mailbox.bulk.recv().await.unwrap().body
-                else {
-                    panic!("only such frames were sent");
-                };
-                let message = <Vec<u8> as prost::Message>::decode(received.message).unwrap();
-                assert_eq!(message, vec![frame; 1 << 20]);
-            }
-            assert!(!link.is_waiting());
         }
     });
 }

@@ -17,7 +17,7 @@ use tercet_kafka::coordinator::InLog;
 use tercet_kafka::host::in_log;
 use tercet_replica::RequestName;
 use tercet_streams::{
-    Action, Catalog, ConsumerName, Name, OPERATIONS_MAX, Operation, QueueRefusal, Start,
+    Action, Catalog, ConsumerName, Name, Operation, QueueRefusal, SPLIT_OPERATIONS, Start,
     StreamError, StreamInfo, StreamRefusal,
 };
 use tercet_text::show_time;
@@ -332,7 +332,7 @@ impl Context {
         deadline: Instant,
     ) -> Result<(), ApiError> {
         // Each request keeps one place for `RequireIdle`.
-        for (done, part) in positions.chunks(OPERATIONS_MAX - 1).enumerate() {
+        for (done, part) in positions.chunks(SPLIT_OPERATIONS - 1).enumerate() {
             let result = if group.shares_name {
                 // Without `RequireIdle`, these may pass for commits, which are not audited.
                 let what =

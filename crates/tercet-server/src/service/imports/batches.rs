@@ -24,7 +24,7 @@ use tercet_kafka::import::split_batch;
 use tercet_replica::Request;
 use tercet_streams::{
     Action, Catalog, CaughtUp, IMPORTED_OFFSET_MAX, IMPORTED_PART_SEQS_MAX, ImportAction,
-    ImportError, ImportLimits, ImportedBatch, ImportedPart, Name, OPERATIONS_MAX, Operation,
+    ImportError, ImportLimits, ImportedBatch, ImportedPart, Name, Operation, SPLIT_OPERATIONS,
     TrimTo,
 };
 
@@ -184,7 +184,7 @@ impl Parts {
     fn next_entry(&mut self) -> Vec<Operation> {
         let mut operations = Vec::new();
         let mut size = ImportEntrySize::default();
-        while operations.len() < OPERATIONS_MAX
+        while operations.len() < SPLIT_OPERATIONS
             && !size.is_full()
             && let Some(mut part) = self.waiting.pop_front()
         {
@@ -290,7 +290,7 @@ impl Context {
         let mut parts = Vec::from_iter(parts.done.into_iter().chain(parts.waiting));
         let trims = self.import_trims(&parts, deadline).await;
         // Each trim has two operations, which must share an entry.
-        for pairs in trims.chunks(OPERATIONS_MAX / 2) {
+        for pairs in trims.chunks(SPLIT_OPERATIONS / 2) {
             answers.push(submit(pairs.concat()));
         }
 

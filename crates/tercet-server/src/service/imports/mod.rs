@@ -11,8 +11,8 @@ use std::time::Instant;
 use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::Request;
 use tercet_streams::{
-    Action, Catalog, CaughtUp, ConsumerName, ImportAction, Name, OPERATIONS_MAX, Operation,
-    PARTITIONS_MAX, StreamInfo, StreamRefusal, TableKind,
+    Action, Catalog, CaughtUp, ConsumerName, ImportAction, Name, Operation, PARTITIONS_MAX,
+    SPLIT_OPERATIONS, StreamInfo, StreamRefusal, TableKind,
 };
 
 pub(crate) use self::batches::memory_of_batches;
@@ -183,7 +183,7 @@ impl Context {
         }
         let what = format!("import offsets of the group {}", quoted(group.as_str()));
         let store = async {
-            for part in commits.chunks(OPERATIONS_MAX) {
+            for part in commits.chunks(SPLIT_OPERATIONS) {
                 if let Err(mut error) = self.carry_out_here(part.to_vec(), deadline).await {
                     if error.reason == Reason::Conflict {
                         error.message = StreamRefusal::HasMembers.to_string();

@@ -31,7 +31,7 @@ use tercet_client::{ApiError, Reason};
 use tercet_streams::{Ends, Isolation, Start, Undecoded};
 
 use self::fetch::fetch;
-pub(crate) use self::fetch::{read_many, read_many_reserving, shared_page};
+pub(crate) use self::fetch::{read_many, shared_page};
 use crate::command::{Page, Range, ReadSource, StreamBounds, invalid, of_stream};
 use crate::service::cluster::clients::Flow;
 use crate::service::{NodeHandle, Subscription};

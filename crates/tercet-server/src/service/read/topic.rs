@@ -21,7 +21,7 @@ use tercet_client::{ApiError, v1};
 use tercet_streams::{Ends, Name, PARTITIONS_MAX, Start};
 use tokio::sync::Notify;
 
-use super::cursor::{check_start, read_many_reserving};
+use super::cursor::{check_start, read_many};
 use crate::budget;
 use crate::command::steps::name_of;
 use crate::command::{DriverCommand, Page, RANGES_MAX, Range, ReadSource, Reserved, invalid};
@@ -38,6 +38,8 @@ const ANSWER_BYTES: usize = 4 << 20;
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The longest request. It has room for all partitions of a topic, also in indented JSON.
 const REQUEST_BYTES_MAX: usize = 256 << 10;
+/// About the memory for each partition of a request, while it waits and while it is surveyed.
+const LISTED_BYTES: usize = 256;
 
 /// Refuses a request that is too long, before it is decoded.
 pub(crate) fn check_request_bytes(bytes: usize) -> Result<(), ApiError> {
@@ -186,6 +188,8 @@ impl Context {
         encode: fn(TopicPages) -> Vec<u8>,
     ) -> Result<Reserved<Vec<u8>>, ApiError> {
         self.allow(Right::Read, &read.topic)?;
+        let of_requests = self.intake.read_requests.share_of(&self.node.client);
+        let _listed = of_requests.take(read.starts.len() * LISTED_BYTES)?;
         let mut survey = self.survey(read, read.is_linearizable).await?;
         if let Some(wait) = read.wait
             && survey.behind.is_empty()
@@ -312,8 +316,7 @@ impl Context {
         };
         let ranges: Vec<Range> = now.iter().map(|part| part.range.clone()).collect();
         let (pages, taken) =
-            read_many_reserving(&self.node, &ranges, ANSWER_BYTES, Mode::local(), bytes_min)
-                .await?;
+            read_many(&self.node, &ranges, ANSWER_BYTES, Mode::local(), bytes_min).await?;
         for (part, page) in now.iter().zip(pages) {
             let page = page?;
             part.check(&page, read.wait.is_some())?;

@@ -20,7 +20,7 @@ use tercet_streams::Operation;
 use tokio::sync::Semaphore;
 
 use super::submit;
-use crate::budget::{self, Reservation, SMALL_BYTES};
+use crate::budget::{self, Budget, Reservation, SMALL_BYTES};
 use crate::command::{Submission, invalid};
 use crate::config::Limits;
 use crate::service::cluster::clients::{Flow, appends_in};
@@ -37,6 +37,9 @@ const INLINE_BYTES_MAX: usize = 256 << 10;
 #[derive(Debug)]
 pub(crate) struct Intake {
     pub(crate) limits: Limits,
+    /// The memory of requests that name many partitions to read. They keep it while they wait for
+    /// the memory of those records, so in one budget a crowd of them would deadlock.
+    pub(crate) read_requests: Budget,
     /// A permit for each request over HTTP/2 that waits for memory.
     waiting_streams: Semaphore,
 }
@@ -49,8 +52,9 @@ pub(crate) fn too_large(what: &str, bytes_max: usize) -> ApiError {
 }
 
 impl Intake {
-    pub(crate) const fn new(limits: Limits) -> Self {
-        Self { limits, waiting_streams: Semaphore::const_new(WAITING_STREAMS_MAX) }
+    pub(crate) fn new(limits: Limits) -> Self {
+        let read_requests = Budget::new(Default::default(), limits.inflight_bytes_max);
+        Self { limits, read_requests, waiting_streams: Semaphore::const_new(WAITING_STREAMS_MAX) }
     }
 }
 

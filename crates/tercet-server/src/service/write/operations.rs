@@ -10,7 +10,9 @@ use std::time::Instant;
 use tercet_client::{ApiError, Reason, v1};
 use tercet_replica::{Command, Submitted};
 use tercet_streams::format::plain;
-use tercet_streams::{Action, ConsumerName, Name, Operation, Placed, QueueAction, TrimTo};
+use tercet_streams::{
+    Action, ConsumerName, Name, Operation, PARTITIONS_MAX, Placed, QueueAction, TrimTo,
+};
 
 use super::{submit, tombstones};
 use crate::budget::Reservation;
@@ -20,7 +22,9 @@ use crate::command::{Submission, invalid, of_stream};
 use crate::security::Right;
 use crate::service::Context;
 
-/// The most appends, positions or trims in a request.
+/// The most appends in a request, so that it can reach each partition of any topic.
+const APPENDS_MAX: usize = PARTITIONS_MAX as usize;
+/// The most positions, trims or acknowledgements in a request.
 pub(crate) const ITEMS_MAX: usize = 100;
 /// The most streams, topics or groups in a list.
 pub(crate) const LIST_MAX: usize = 1000;
@@ -40,13 +44,18 @@ pub(crate) fn operations_of(
     trims: Vec<v1::StreamTrim>,
     acks: Vec<Operation>,
 ) -> Result<Vec<Operation>, ApiError> {
-    let counts =
-        [("appends", appends.len()), ("positions", positions.len()), ("trims", trims.len())];
-    if let Some((list, count)) = counts.into_iter().find(|(_, count)| *count > ITEMS_MAX) {
-        let why = format!("{count} {list} in one request; {ITEMS_MAX} are allowed");
-        return Err(ApiError::new(Reason::TooLarge, why));
+    let lists = [
+        ("appends", appends.len(), APPENDS_MAX),
+        ("positions", positions.len(), ITEMS_MAX),
+        ("trims", trims.len(), ITEMS_MAX),
+    ];
+    for (list, count, allowed) in lists {
+        if count > allowed {
+            let why = format!("{count} {list} in one request; {allowed} are allowed");
+            return Err(ApiError::new(Reason::TooLarge, why));
+        }
     }
-    if acks.is_empty() && counts.iter().all(|(_, count)| *count == 0) {
+    if acks.is_empty() && appends.is_empty() && positions.is_empty() && trims.is_empty() {
         return Err(invalid(
             "a request has one append, position or trim at least, or an acknowledgement",
         ));

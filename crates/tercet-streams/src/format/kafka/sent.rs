@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::{
     APPEND_TIME, BatchHead, BatchWriter, BorrowedRecord, CODEC, GZIP, HEAD_BYTES, TRANSACTIONAL,
 };
+use crate::format::checksum::Checksum;
 use crate::format::records::HeaderBytes;
 use crate::{NewRecord, ProducerEpoch};
 
@@ -106,15 +107,18 @@ impl RecordBatch {
         let mut rest = &plain[..];
         let mut has_some_key = false;
         let mut is_numbered = true;
+        let mut checksum = Checksum::new();
         for offset_delta in 0..head.count {
             let record = BorrowedRecord::decode(&mut rest).ok_or(BatchError::Malformed)?;
             batch.note(record).ok_or(BatchError::Malformed)?;
+            checksum.add(record.content);
             has_some_key |= record.key.is_some();
             is_numbered &= record.offset_delta == offset_delta;
         }
         if !rest.is_empty() {
             return Err(BatchError::Malformed);
         }
+        batch.checksum = checksum.finish();
         let mut rest = &plain[..];
         let records = (0_i32..).zip(std::iter::from_fn(move || BorrowedRecord::decode(&mut rest)));
         if has_some_key && !batch.has_keys {
@@ -158,7 +162,6 @@ impl RecordBatch {
         self.largest_bytes = self.largest_bytes.max(bytes);
         self.header_count += record.header_count;
         self.has_keys &= record.key.is_some();
-        self.checksum = crc32c::crc32c_append(self.checksum, record.content);
         Some(())
     }
 

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use tercet_client::{ApiError, Start, StreamHandle, TopicOffsets, TopicReader, TopicRecord, v1};
+use tokio::task::spawn_blocking;
 
 use super::format::Format;
 use super::outage::Outage;
@@ -73,6 +74,22 @@ pub(super) async fn follow_from_one(
         return Ok(());
     }
     TopicPrinter::after(topic, first).finish().await
+}
+
+/// Prints records of a topic with so many partitions. Returns the format, which remembers its warnings.
+fn print_records(
+    records: &[TopicRecord],
+    count: u32,
+    mut format: Format,
+) -> std::io::Result<Format> {
+    let mut lines = Vec::new();
+    for part in records.chunks(WRITE_RECORDS) {
+        lines.clear();
+        let broken = format.of_lines.add_topic_page(part, count, &mut lines);
+        format.note_break(broken);
+        format.print(&lines)?;
+    }
+    Ok(format)
 }
 
 struct TopicPrinter {
@@ -156,26 +173,33 @@ impl TopicPrinter {
                 Err(error) => return Err(self.failure(&error)),
             };
             self.outage.is_announced = false;
-            self.deliver(page.as_deref().unwrap_or_default()).await?;
+            let is_at_end = page.is_none();
+            self.deliver(page.unwrap_or_default()).await?;
             // The offsets also move across holes, so they are stored even without a record.
             self.store_offsets().await?;
-            if page.is_none() {
+            if is_at_end {
                 return Ok(());
             }
         }
     }
 
-    async fn deliver(&mut self, records: &[TopicRecord]) -> std::io::Result<()> {
-        self.is_delivered = false;
-        let count = self.reader.partition_count();
-        let mut lines = Vec::new();
-        for part in records.chunks(WRITE_RECORDS) {
-            lines.clear();
-            let broken = self.format.of_lines.add_topic_page(part, count, &mut lines);
-            self.format.note_break(broken);
-            self.format.print(&lines)?;
+    /// Prints records on another thread, while the reader fetches the next ones.
+    async fn deliver(&mut self, records: Vec<TopicRecord>) -> std::io::Result<()> {
+        if records.is_empty() {
+            self.is_delivered = true;
+            return Ok(());
         }
-        if self.offsets.is_some() && !records.is_empty() {
+        self.is_delivered = false;
+        let format = self.format;
+        let count = self.reader.partition_count();
+        let printing = spawn_blocking(move || print_records(&records, count, format));
+        let printed = async { printing.await? };
+        let reading = async {
+            self.reader.read_ahead().await;
+            Ok(())
+        };
+        (self.format, ()) = tokio::try_join!(printed, reading)?;
+        if self.offsets.is_some() {
             await_delivered().await?;
         }
         self.is_delivered = true;

@@ -50,18 +50,8 @@ pub(crate) async fn shared_page(
 }
 
 /// Reads a page of each range, with about `bytes_max` in all. Only the first is certain to get
-/// records.
+/// records. The reservation has at least `bytes_min`.
 pub(crate) async fn read_many(
-    node: &NodeHandle,
-    ranges: &[Range],
-    bytes_max: usize,
-    mode: Mode,
-) -> Result<(Pages, Reservation), ApiError> {
-    read_many_reserving(node, ranges, bytes_max, mode, 0).await
-}
-
-/// Does the same, with a reservation of at least `bytes_min`.
-pub(crate) async fn read_many_reserving(
     node: &NodeHandle,
     ranges: &[Range],
     bytes_max: usize,
