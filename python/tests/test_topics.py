@@ -79,6 +79,30 @@ def test_a_repeated_call_finds_its_result_after_partitions_were_added(topic, bat
         topic.append("other", idempotency_key=topic.name)
 
 
+def test_a_batch_reaches_all_of_the_widest_topic(client, stream):
+    topic = client.topic(stream.name).create(partitions=1000)
+    keys = [f"key {number}".encode() for number in range(9000)]
+    appended = topic.append([NewRecord("a", key) for key in keys])
+    assert len(appended) > 990
+    assert sorted(record.key for record in topic.read()) == sorted(keys)
+    topic.delete()
+
+
+def test_the_search_for_an_earlier_count_ends_at_the_timeout(client, stream, monkeypatch):
+    topic = client.topic(stream.name).create(partitions=50)
+    topic.append("a", idempotency_key=topic.name)
+    readings = []
+
+    def clock():
+        readings.append(len(readings) * TIMEOUT / 2)
+        return readings[-1]
+
+    monkeypatch.setattr("tercet.aio.topic.monotonic", clock)
+    with fails("KEY_REUSED"):
+        topic.append("b", idempotency_key=topic.name)
+    assert len(readings) == 3
+
+
 def test_partitions_that_another_has_added_are_noticed(shared, client, stream, monkeypatch):
     monkeypatch.setattr("tercet.aio.partitions._AGE_MAX", 0.05)
     topic, batch = client.topic(stream.name), [NewRecord("a", key) for key in KEYS]

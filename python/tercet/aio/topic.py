@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from datetime import datetime, timedelta
 from itertools import batched
+from time import monotonic
 from typing import Unpack, cast
 
 from .. import _arguments
@@ -210,6 +211,7 @@ class Topic:
             if refusal.reason == "KEY_REUSED":
                 # The first call may have seen another count. While the cluster remembers the key,
                 # a request can only get that call's result or this refusal.
+                deadline = monotonic() + self._transport.timeout
                 with after(refusal):
                     ids = await self._partitions.ids_for_append(self.name)
                     for count in range(len(ids), 0, -1):
@@ -218,6 +220,8 @@ class Topic:
                         except Error as other:
                             if other.reason != "KEY_REUSED":
                                 raise
+                        if monotonic() >= deadline:
+                            break
             raise refusal
 
     async def _change(self, method: str, query: Json) -> None:

@@ -65,36 +65,29 @@ pub(super) fn check_parts(count: usize) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// The records of a request that are checked so far, and their bytes without framing.
-#[derive(Default)]
-struct RequestSize {
-    records: usize,
-    bytes: usize,
-}
-
 impl Limits {
     /// Checks records against the limits. Returns the sum of their lengths in bytes.
     fn check_values(&self, records: &[NewRecord]) -> Result<usize, ApiError> {
-        let mut total = RequestSize::default();
-        self.add(&mut total, "value", records.iter().map(NewRecord::bytes))?;
-        Ok(total.bytes)
+        self.check_count(records.len())?;
+        self.add(0, "value", records)
     }
 
     /// Checks operations against the limits. Returns their size with their framing, in bytes.
     pub(crate) fn check_operations(&self, operations: &[Operation]) -> Result<usize, ApiError> {
         check_parts(operations.len())?;
-        let mut total = RequestSize::default();
+        self.check_count(operations.iter().map(|operation| operation.records().len()).sum())?;
+        let mut bytes = 0;
         let mut framing = 0;
         for operation in operations {
             let records = operation.records();
             let name = |error| of_stream(&operation.stream, error);
-            self.add(&mut total, "record", records.iter().map(NewRecord::bytes)).map_err(name)?;
+            bytes = self.add(bytes, "record", records).map_err(name)?;
             let framed =
                 |record: &NewRecord| RECORD_FRAMING + HEADER_FRAMING * record.headers.count();
             framing += OPERATION_FRAMING + records.iter().map(framed).sum::<usize>();
-            check_framed(total.bytes + framing).map_err(name)?;
+            check_framed(bytes + framing).map_err(name)?;
         }
-        Ok(total.bytes + framing)
+        Ok(bytes + framing)
     }
 
     /// Returns the size of the largest record that a topic's own limit can allow. That is
@@ -124,20 +117,14 @@ impl Limits {
         Ok(())
     }
 
-    /// Adds records of these sizes to the count and the bytes of a request, within the limits.
-    fn add(
-        &self,
-        total: &mut RequestSize,
-        kind: &str,
-        sizes: impl ExactSizeIterator<Item = usize>,
-    ) -> Result<(), ApiError> {
-        total.records += sizes.len();
-        self.check_count(total.records)?;
-        for size in sizes {
+    /// Adds the sizes of records to the `bytes` of a request so far, within the limits.
+    fn add(&self, mut bytes: usize, kind: &str, records: &[NewRecord]) -> Result<usize, ApiError> {
+        for size in records.iter().map(NewRecord::bytes) {
             self.check_size(kind, size)?;
-            total.bytes += size;
+            bytes += size;
         }
-        self.check_total(total.bytes)
+        self.check_total(bytes)?;
+        Ok(bytes)
     }
 
     #[inline]
@@ -216,12 +203,14 @@ mod tests {
         for (records, says) in [
             (vec![record(3)], "stream b: a record of 13 bytes"),
             (vec![record(1)], "stream b: a request of 21 bytes"),
-            (vec![NewRecord::default(); 3], "stream b: 4 records"),
         ] {
             let error = check(records).unwrap_err();
             assert_eq!((error.reason, error.stream()), (Reason::TooLarge, Some("b")));
             assert!(error.message.starts_with(says), "{error}");
         }
+        let error = check(vec![NewRecord::default(); 3]).unwrap_err();
+        assert_eq!((error.reason, error.stream()), (Reason::TooLarge, None));
+        assert!(error.message.starts_with("4 records"), "{error}");
     }
 
     /// A node must be able to forward every request that it accepts.

@@ -163,11 +163,10 @@ impl Driver<'_> {
         let id = self.tag();
         let message =
             forward::encode_submit(id, request, deadline, self.replica.versions().cluster);
-        // A leader with an older program would change only the first partition of a topic.
         let program = self.replica.program_version_of(peer, self.now());
         if program.is_some_and(|version| version < forward::VERSION_WHOLE_TOPICS)
             && let Ok(Some(error)) =
-                self.replica.inspect(|catalog| forward::beyond_first_partition(request, catalog))
+                self.replica.inspect(|catalog| forward::refusal_for_older_leader(request, catalog))
         {
             return Err(error);
         }

@@ -193,18 +193,20 @@ fn a_limited_stream_fills_no_disk_beside_small_records() {
 
 #[test]
 fn a_load_that_mostly_expires_fits_on_half_as_much_again() {
-    let (expiring, turns) = (500, 100);
-    let live_bytes = (expiring + turns) * LARGE as u64;
-    let mut cluster = Cluster::new(config(41));
+    const BYTES: usize = 40_000;
+    let (expiring, turns) = (1100, 150);
+    let live_bytes = (expiring + turns) * BYTES as u64;
+    // Half of each usual segment of these tests stays unused.
+    let mut cluster = Cluster::new(WorldConfig { nodes: 1, segment_bytes: 1 << 20, ..config(41) });
     cluster.limit_disks(live_bytes * 3 / 2);
     let limits = Retention { records: Some(expiring), ..Retention::default() };
     cluster.ask(vec![on("busy", Action::Create(limits))]).unwrap();
     for _ in 0..turns {
         for _ in 0..19 {
-            cluster.ask_unnamed(vec![append("busy", vec![0; LARGE].into(), None)]).unwrap();
+            cluster.ask_unnamed(vec![append("busy", vec![0; BYTES].into(), None)]).unwrap();
             run_ms(&mut cluster.world, 20);
         }
-        cluster.write("kept", 1, LARGE);
+        cluster.write("kept", 1, BYTES);
     }
     cluster.settle();
     let copied_bytes = cluster.cleaning().relocated_bytes;

@@ -201,8 +201,14 @@ async fn retry(queue: &NamedQueue, json: bool) -> anyhow::Result<u8> {
             count(done.skipped, "dead letter")
         ));
     }
-    if let Some(why) = handle(queue)?.info().await.ok().and_then(|info| info.obstacle) {
+    let info = handle(queue)?.info().await.unwrap_or_default();
+    if let Some(why) = info.obstacle {
         output::note(&format!("warning: {why}"));
+    } else if info.dead > 0 && !done.more {
+        output::note(&format!(
+            "warning: the queue still has {}, whose letters were not written in time: repeat this",
+            count(info.dead, "dead job")
+        ));
     }
     if done.more {
         return Err(Failure::new(

@@ -24,7 +24,7 @@ use tercet_client::{ApiError, Outcome, Reason, from_detail, to_detail};
 use tercet_raft::NodeId;
 use tercet_replica::{Request, RequestId, Submitted, VERSION_MIN};
 use tercet_streams::format::plain;
-use tercet_streams::{Catalog, ClientName, NewRecord, Operation, Reach};
+use tercet_streams::{Catalog, ClientName, NewRecord, Operation, Reach, SPLIT_OPERATIONS};
 
 use self::version_5::WireOperation;
 use super::limits::check_parts;
@@ -84,9 +84,19 @@ pub(crate) struct ForwardReply {
 /// The first version whose programs know that a bare name means the whole topic.
 pub(crate) const VERSION_WHOLE_TOPICS: u32 = 6;
 
-/// Refuses a request that a leader with an older program would carry out on the first partition
-/// alone.
-pub(crate) fn beyond_first_partition(request: &Request, catalog: &Catalog) -> Option<ApiError> {
+/// Refuses a request that a leader with an older program would drop without an answer, or carry out
+/// on the first partition alone.
+pub(crate) fn refusal_for_older_leader(request: &Request, catalog: &Catalog) -> Option<ApiError> {
+    let refusal = |which: &str| {
+        let why = format!(
+            "the leader runs an older program, which {which}: install this program on all nodes, or \
+             let a new node lead with `tercet transfer`"
+        );
+        ApiError::new(Reason::UpgradeNeeded, why)
+    };
+    if request.operations().len() > SPLIT_OPERATIONS {
+        return Some(refusal(&format!("takes at most {SPLIT_OPERATIONS} parts in a request")));
+    }
     let needs_routing = |operation: &&Operation| {
         // Records without keys may go to any partition, so the first one will do.
         let records = operation.records();
@@ -94,9 +104,7 @@ pub(crate) fn beyond_first_partition(request: &Request, catalog: &Catalog) -> Op
         operation.reach != Reach::Stream && !has_no_key && catalog.has_partitions(&operation.stream)
     };
     let topic = &request.operations().iter().find(needs_routing)?.stream;
-    let why = "the leader runs an older program, which takes the topic for its first partition: \
-               install this program on all nodes, or let a new node lead with `tercet transfer`";
-    Some(super::of_stream(topic, ApiError::new(Reason::UpgradeNeeded, why)))
+    Some(super::of_stream(topic, refusal("takes the topic for its first partition")))
 }
 
 /// Encodes a request so that each program of the cluster's version understands it.
@@ -379,5 +387,19 @@ mod tests {
             let reply = decode_reply(message.into());
             assert_eq!((reply.id, reply.result.unwrap_err().outcome), (5, Outcome::Unknown));
         }
+    }
+
+    #[test]
+    fn an_older_leader_gets_no_more_parts_than_it_answers() {
+        let refusal = |count| {
+            let request = Request::of(vec![Operation::trim_default(1); count]);
+            refusal_for_older_leader(&request, &Catalog::plain(0, 1))
+                .map(|it| (it.reason, it.outcome))
+        };
+        assert_eq!(refusal(300), None);
+        assert_eq!(
+            refusal(301),
+            Some((Reason::UpgradeNeeded, tercet_client::Outcome::NotAppended))
+        );
     }
 }
