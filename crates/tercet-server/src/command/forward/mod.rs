@@ -397,9 +397,6 @@ mod tests {
                 .map(|it| (it.reason, it.outcome))
         };
         assert_eq!(refusal(300), None);
-        assert_eq!(
-            refusal(301),
-            Some((Reason::UpgradeNeeded, tercet_client::Outcome::NotAppended))
-        );
+        assert_eq!(refusal(301), Some((Reason::UpgradeNeeded, Outcome::NotAppended)));
     }
 }
