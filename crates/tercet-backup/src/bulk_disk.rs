@@ -1,7 +1,7 @@
 //! A node's directory, for writing a whole log once.
 //!
 //! A node fills each segment with zeros first, so that its many small syncs write no metadata. Here that
-//! would only double the writes, so only the last segment gets them, at the end.
+//! would double the writes, so the space is only allocated, as a node does for large frames.
 
 use std::io;
 
@@ -19,30 +19,13 @@ impl BulkDisk {
     }
 }
 
-/// Writes the holes of the newest segment as zeros. No byte of it changes.
-pub(crate) fn fill_newest(disk: &mut FileDisk) -> io::Result<()> {
-    let name = disk.list("wal")?.into_iter().rfind(|name| name.ends_with(".seg"));
-    let Some(file) = disk.open(&format!("wal/{}", name.unwrap_or_default()))? else {
-        return Ok(());
-    };
-    let (mut block, mut at) = (vec![0; 1 << 20], 0);
-    while let length @ 1.. = file.read_at(&mut block, at)? {
-        file.write_at(&block[..length], at)?;
-        at += length as u64;
-    }
-    file.sync()
-}
-
 impl Disk for BulkDisk {
     type File = RealFile;
 
     fn prepare(&mut self, _name: &str, _bytes: u64) {}
 
     fn create_zeroed(&mut self, name: &str, bytes: u64) -> io::Result<RealFile> {
-        let file = self.disk.create(name)?;
-        file.set_len(bytes)?;
-        file.sync()?;
-        self.disk.sync_dir("wal")?;
+        let file = self.disk.create_allocated(name, bytes)?;
         // A long log must not push everything else out of the page cache.
         if let Some(full) = std::mem::replace(&mut self.newest, self.disk.open(name)?) {
             full.forget_cache(0..full.len()?);

@@ -12,7 +12,7 @@ use tercet_streams::{ClientName, StreamInfo};
 use tercet_text::show_time;
 use tercet_wal::{Entry, FileDisk, WalOptions};
 
-use crate::bulk_disk::{BulkDisk, fill_newest};
+use crate::bulk_disk::BulkDisk;
 use crate::clock::{Doubts, Stamp};
 use crate::error::{Error, at};
 use crate::file::{BackupFile, History};
@@ -77,13 +77,13 @@ pub fn restore(
     let mut reader = Reader::open(location)?;
     let is_new = !data.exists();
     check_empty(data)?;
-    let mut disk = FileDisk::open(data.to_owned()).map_err(at(data.display()))?;
+    let disk = FileDisk::open(data.to_owned()).map_err(at(data.display()))?;
     // A node may have started in between.
     check_empty(data)?;
+    // `disk` keeps the directory locked until a failed restore is removed.
     let restored = Restoring::begin(BulkDisk::new(disk.clone()), WalOptions::default())
         .map_err(at(data.display()))
-        .and_then(|log| Plan::new(log, data, options).run(&mut reader, progress))
-        .and_then(|report| fill_newest(&mut disk).map(|()| report).map_err(at(data.display())));
+        .and_then(|log| Plan::new(log, data, options).run(&mut reader, progress));
     if restored.is_err() {
         remove(data, is_new);
     }

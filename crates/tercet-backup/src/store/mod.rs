@@ -43,9 +43,9 @@ pub(crate) trait Store: Debug + Send + Sync {
         &'a self,
         each: &'a mut (dyn FnMut(&str) + Send),
     ) -> BoxFuture<'a, Result<(), Error>>;
-    /// Returns how many files are worth fetching at once.
+    /// Returns how many files are worth fetching at once. With two, one is read while one is verified.
     fn concurrency(&self) -> usize {
-        1
+        2
     }
     /// Returns for how long a request is repeated after its first [`Error::Unavailable`].
     fn retry_timeout(&self) -> Duration {

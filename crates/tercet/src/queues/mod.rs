@@ -206,7 +206,7 @@ async fn retry(queue: &NamedQueue, json: bool) -> anyhow::Result<u8> {
         output::note(&format!("warning: {why}"));
     } else if info.dead > 0 && !done.more {
         output::note(&format!(
-            "warning: the queue still has {}, whose letters were not written in time: repeat this",
+            "warning: the queue still has {}, whose letters came too late for this retry: repeat it",
             count(info.dead, "dead job")
         ));
     }
