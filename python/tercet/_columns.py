@@ -1,4 +1,4 @@
-"""Decodes pages of records in binary columns, which docs/reference/http.md describes.
+"""Pages and appends of records in binary columns, which docs/reference/http.md describes.
 
     | head length | head | section of page 1 | section of page 2 | ...
 
@@ -10,9 +10,11 @@ import io
 import json
 import struct
 from collections.abc import Iterable, Sequence
-from itertools import islice, repeat
+from itertools import chain, islice, repeat
 from typing import Any
 
+from ._new_records import Row
+from .errors import Error
 from .records import Record, record_type
 
 CONTENT_TYPE = "application/vnd.tercet.columns"
@@ -21,6 +23,41 @@ CONTENT_TYPE = "application/vnd.tercet.columns"
 _ABSENT = -1
 
 _Header = tuple[str, bytes | None]
+
+
+def encode(head: dict[str, Any], batches: Iterable[list[Row]]) -> bytes:
+    """Returns an atomic request, with a section for the records of each append."""
+    text = json.dumps(head).encode()
+    # One `join` of all pieces copies each value only once.
+    pieces = [struct.pack("<I", len(text)), text]
+    try:
+        for rows in batches:
+            pieces += _pieces_of_section(rows)
+    except struct.error as cause:
+        raise Error("TOO_LARGE", "a record has over 2 GiB: split it") from cause
+    return b"".join(pieces)
+
+
+def _pieces_of_section(rows: list[Row]) -> list[bytes]:
+    count = len(rows)
+    if not count:
+        return [struct.pack("<2I", 0, 0)]
+    values, keys, headers, times = zip(*rows)
+    header_parts = tuple(chain.from_iterable(chain.from_iterable(headers)))
+    numbers = struct.pack(
+        f"<2I{count}q{2 * count}i{count}I{len(header_parts)}i",
+        count,
+        len(header_parts) // 2,
+        *times,
+        *_lengths(values + keys),
+        *map(len, headers),
+        *_lengths(header_parts),
+    )
+    return [numbers, *filter(None, values + keys + header_parts)]
+
+
+def _lengths(parts: Iterable[bytes | None]) -> list[int]:
+    return [_ABSENT if part is None else len(part) for part in parts]
 
 
 def decode(content: bytes) -> dict[str, Any]:

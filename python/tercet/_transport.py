@@ -23,6 +23,8 @@ from .errors import Closed, Conflict, Error, StillNeeded
 
 Json = dict[str, Any]
 
+_JSON = "application/json"
+
 # The reasons with which the same request may succeed later, or on another node.
 _RETRYABLE = {
     "DEADLINE",
@@ -196,7 +198,7 @@ class Transport:
     ) -> Json:
         """Does the same for pages of records, in columns if the node knows those."""
         request = _read(path, query, body, wait)
-        request.headers["Accept"] = f"{_columns.CONTENT_TYPE}, application/json"
+        request.headers["Accept"] = f"{_columns.CONTENT_TYPE}, {_JSON}"
         return await self._call(request, has_seq, self.timeout)
 
     async def get_briefly(self, path: str) -> Json:
@@ -210,6 +212,7 @@ class Transport:
         query: Json,
         body: bytes = b"",
         *,
+        content_type: str = _JSON,
         idempotency_key: str | None = None,
         has_seq: bool = False,
         has_ack: bool = False,
@@ -219,6 +222,7 @@ class Transport:
         None outlasts that key, unless the request acknowledges a job, which can happen only once.
         """
         request = _change(method, path, query, body)
+        request.headers["Content-Type"] = content_type
         request.headers["Idempotency-Key"] = key_or_random(idempotency_key)
         timeout = self.timeout if has_ack else min(self.timeout, KEY_SECONDS)
         return await self._call(request, has_seq, timeout)
@@ -390,7 +394,7 @@ def _read(path: str, query: Json, body: bytes | None, wait: float) -> Request:
 
 
 def _change(method: str, path: str, query: Json, body: bytes) -> Request:
-    headers = {"Content-Type": "application/json", "Content-Length": str(len(body))}
+    headers = {"Content-Type": _JSON, "Content-Length": str(len(body))}
     # Each attempt adds its timeout.
     return Request(method, f"{path}?{urlencode({**query, 'timeout': ''})}", headers, body)
 

@@ -1,8 +1,6 @@
 """Records, and their form in the JSON of the HTTP API."""
 
 import base64
-import json
-from binascii import b2a_base64
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -14,7 +12,6 @@ Data = bytes | bytearray | memoryview | str
 Headers = Mapping[str, Data | None] | Iterable[tuple[str, Data | None]]
 
 _DATA = (bytes, bytearray, memoryview, str)
-_HEADERS = "headers must be a dict, or a list of (name, value), with str as names"
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
@@ -118,38 +115,6 @@ def batch(values: Values) -> Iterable[Data | NewRecord | None]:
     return values
 
 
-def encode(
-    values: Values, key: Data | None, headers: Headers | None, time: datetime | None
-) -> bytes:
-    """Returns records as a JSON list. The other arguments apply to each that lacks its own.
-
-    It writes the text itself, which is several times as fast as `json.dumps` of a dict for each.
-    """
-    shared_key = b"" if key is None else _encode_key(key)
-    shared_headers = b"" if headers is None else _encode_headers(headers)
-    shared_time = b"" if time is None else _encode_time(time)
-    shared = shared_key + shared_headers + shared_time
-    # One `join` of all pieces copies each value only once.
-    pieces = [b"["]
-    opening = b'{"value":'
-    for value in batch(values):
-        fields = shared
-        if isinstance(value, NewRecord):
-            fields = shared_key if value.key is None else _encode_key(value.key)
-            fields += shared_headers if value.headers is None else _encode_headers(value.headers)
-            fields += shared_time if value.time is None else _encode_time(value.time)
-            value = value.value
-        if value is None:
-            pieces += (opening, b"null", fields, b"}")
-        else:
-            data = value if type(value) is bytes else to_bytes("a value", value)
-            text = b2a_base64(data, newline=False)
-            pieces += (opening, b'{"base64":"', text, b'"}', fields, b"}")
-        opening = b',{"value":'
-    pieces.append(b"]")
-    return b"".join(pieces)
-
-
 def decode(record: dict[str, Any], partition: int | None = None) -> Record:
     value, headers = _decode_data(record["value"]), record.get("headers", ())
     return record_type(partition)(
@@ -193,34 +158,6 @@ def to_bytes(what: str, data: object) -> bytes:
     if not isinstance(data, _DATA):
         raise _no_data(what, data)
     return data.encode() if isinstance(data, str) else bytes(data)
-
-
-def _encode_key(key: Data) -> bytes:
-    data = key if type(key) is bytes else to_bytes("a key", key)
-    return b',"key":{"base64":"%b"}' % b2a_base64(data, newline=False)
-
-
-def _encode_headers(headers: Headers) -> bytes:
-    pairs = headers.items() if isinstance(headers, Mapping) else headers
-    if not isinstance(pairs, Iterable):
-        raise TypeError(_HEADERS)
-    return b',"headers":[%b]' % b",".join(map(_encode_header, pairs))
-
-
-def _encode_header(pair: object) -> bytes:
-    if not (isinstance(pair, (tuple, list)) and len(pair) == 2 and isinstance(pair[0], str)):
-        raise TypeError(_HEADERS)
-    value = b"null" if pair[1] is None else _encode_data("the value of a header", pair[1])
-    return b'{"name":%b,"value":%b}' % (json.dumps(pair[0]).encode(), value)
-
-
-def _encode_time(time: datetime) -> bytes:
-    return b',"time_ms":%d' % milliseconds(time)
-
-
-def _encode_data(what: str, data: object) -> bytes:
-    # Text is base64 as well, because escapes could make it six times as long.
-    return b'{"base64":"%b"}' % b2a_base64(to_bytes(what, data), newline=False)
 
 
 def _decode_data(data: str | dict[str, str] | None) -> bytes | None:

@@ -1,7 +1,8 @@
-"""Pages in binary columns give the records that were sent, or an error."""
+"""Pages and appends in binary columns give the records that were sent, or an error."""
 
 import json
 import struct
+from datetime import UTC, datetime
 from random import Random
 
 import pytest
@@ -104,3 +105,42 @@ def test_a_cut_page_is_an_error_and_the_reader_keeps_its_place(shared, stream, k
         with fails("INVALID", match="a broken page of records"):
             next(reader)
         assert next(reader).value == b"whole"
+
+
+def test_an_append_goes_again_as_json_to_a_node_that_reads_no_columns(shared, stream) -> None:
+    time = datetime(2020, 1, 2, tzinfo=UTC)
+    headers = [("é", b"\xff"), ("absent", None), ("é", b"")]
+    sent = [b"", None, NewRecord(b"\0", b"", headers, time), NewRecord(None, "k", {"": "b"})]
+    why = f"this request takes application/json, and not {_columns.CONTENT_TYPE}"
+    refusal = (415, json.dumps({"reason": "INVALID", "outcome": "not_appended", "detail": why}))
+    with Proxy(shared.nodes[0]) as proxy, tercet.Client(proxy.url, timeout=TIMEOUT) as client:
+        append = client.stream(stream.name).append
+        append(sent, idempotency_key=stream.name)
+        proxy.script = [refusal, "pass", refusal]
+        assert append(sent, idempotency_key=stream.name).duplicate
+        append(sent)
+    kinds = [request["Content-Type"] for request in proxy.requests]
+    assert kinds == [_columns.CONTENT_TYPE, *[_columns.CONTENT_TYPE, "application/json"] * 2]
+    fields = [
+        (it.value, it.is_tombstone, it.key, it.headers, it.time == time) for it in stream.read()
+    ]
+    assert fields == 2 * [
+        (b"", False, None, (), False),
+        (b"", True, None, (), False),
+        (b"\0", False, b"", tuple(headers), True),
+        (b"", True, b"k", (("", b"b"),), False),
+    ]
+
+
+def test_a_batch_may_reuse_its_buffer(stream) -> None:
+    def fill(buffer: bytearray):
+        for buffer[0] in b"ab":
+            yield buffer
+
+    stream.append(fill(bytearray(1)))
+    assert [record.value for record in stream.read()] == [b"a", b"b"]
+
+
+def test_a_value_beyond_a_columns_numbers_is_too_large(stream) -> None:
+    with fails("TOO_LARGE"):
+        stream.append(bytes(1 << 31))

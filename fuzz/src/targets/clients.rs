@@ -142,6 +142,12 @@ fn request_seeds() -> Vec<Vec<u8>> {
             r#""positions":[{"stream":"a","consumer":"c","next_seq":2,"expect_seq":0,"note":"n"}],"#,
             r#""trims":[{"stream":"a","older_than_ms":9,"stream_id":1}]}"#,
         ),
+        concat!(
+            "POST /v1/append\ncontent-type: application/vnd.tercet.columns\n\n\x3c\0\0\0",
+            r#"{"appends":[{"stream":"a","records":[]}],"exact_units":true}"#,
+            "\x01\0\0\0\x01\0\0\0\x05\0\0\0\0\0\0\0\x02\0\0\0\x01\0\0\0",
+            "\x01\0\0\0\x01\0\0\0\0\0\0\0abkh",
+        ),
         "GET /v1/queues?prefix=q&after=q&topic=a&limit=5\n\n",
         "PUT /v1/queues/q?topic=a&from=end&lease=5s&max_deliveries=3&dead_letters=none\n\n",
         "POST /v1/queues/q/acquire?lease_id=l&limit=2&wait=1s&lease=1m\n\n",

@@ -1,13 +1,15 @@
 """Atomic requests. Every append and every commit is one."""
 
 import json
-from collections.abc import Awaitable
 from datetime import datetime, timedelta
+from functools import partial
 
+from .. import _columns
 from .._arguments import age_ms, counts, instance, text
+from .._new_records import as_json, rows_of
 from .._transport import Json, Transport, key_or_random, path_of
 from ..errors import Error
-from ..records import Appended, Data, Headers, Values, encode
+from ..records import Appended, Data, Headers, Values
 from .fallbacks import after, is_about
 from .partitions import Partitions, stored_name
 
@@ -100,8 +102,9 @@ class Atomic:
         *,
         keeps_empty: bool,
     ) -> None:
-        name, records = _name(stream), encode(values, key, headers, time)
-        if records != b"[]" or keeps_empty:
+        name = _name(stream)
+        records = rows_of(values, key, headers, time)
+        if records or keeps_empty:
             condition = counts(expect_next=expect_next, stream_id=_id(stream))
             self._parts["appends"].append({"stream": name, "records": records, **condition})
 
@@ -151,17 +154,7 @@ class Atomic:
     async def _post(
         self, transport: Transport, parts: dict[str, list[Json]], key: str
     ) -> list[Appended]:
-        numbers = {"expect_next", "next_seq", "before", "accept"}
-        has_seq = any(numbers & part.keys() for kind in parts.values() for part in kind)
-
-        def post(*, is_exact: bool) -> Awaitable[Json]:
-            body = _encode_request(parts, is_exact=is_exact)
-            path = path_of("append")
-            has_ack = "acks" in parts
-            return transport.write(
-                "POST", path, {}, body, idempotency_key=key, has_seq=has_seq, has_ack=has_ack
-            )
-
+        post = partial(_post_in_best_form, transport, parts, key)
         try:
             answer = await post(is_exact=self._is_for_new_nodes)
         except Error as error:
@@ -176,22 +169,42 @@ class Atomic:
         ]
 
 
-def _encode_request(parts: dict[str, list[Json]], *, is_exact: bool) -> bytes:
-    """Returns a request as JSON, which its records are already. It copies them only once."""
-    others: Json = {kind: of_kind for kind, of_kind in parts.items() if kind != "appends"}
-    if is_exact:
-        others["exact_units"] = True
-    pieces = [_unclosed(others), b',"appends":[']
-    for index, append in enumerate(parts["appends"]):
-        fields = dict(append)
-        records = fields.pop("records")
-        pieces += (b"," if index else b"", _unclosed(fields), b',"records":', records, b"}")
-    pieces.append(b"]}")
-    return b"".join(pieces)
+async def _post_in_best_form(
+    transport: Transport, parts: dict[str, list[Json]], key: str, *, is_exact: bool
+) -> Json:
+    """Sends the records in columns, or as JSON to a node of 0.4.0."""
+    numbers = {"expect_next", "next_seq", "before", "accept"}
+    has_seq = any(numbers & part.keys() for kind in parts.values() for part in kind)
+    write = partial(
+        transport.write,
+        "POST",
+        path_of("append"),
+        {},
+        idempotency_key=key,
+        has_seq=has_seq,
+        has_ack="acks" in parts,
+    )
+    request: Json = {**parts, "exact_units": True} if is_exact else parts
+    if transport.is_node_old or not parts["appends"]:
+        return await write(_as_json(request))
+    try:
+        return await write(_as_columns(request), content_type=_columns.CONTENT_TYPE)
+    except Error as error:
+        if not is_about(error, _columns.CONTENT_TYPE):
+            raise
+        with after(error):
+            return await write(_as_json(request))
 
 
-def _unclosed(fields: Json) -> bytes:
-    return json.dumps(fields).removesuffix("}").encode()
+def _as_columns(request: Json) -> bytes:
+    appends = request["appends"]
+    head = {**request, "appends": [{**append, "records": []} for append in appends]}
+    return _columns.encode(head, [append["records"] for append in appends])
+
+
+def _as_json(request: Json) -> bytes:
+    appends = [{**it, "records": list(map(as_json, it["records"]))} for it in request["appends"]]
+    return json.dumps({**request, "appends": appends}, separators=(",", ":")).encode()
 
 
 def _name(stream: StreamName | str) -> str:

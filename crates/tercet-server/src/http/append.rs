@@ -17,16 +17,17 @@ use tercet_client::v1::stream_trim::What;
 use tercet_client::{ApiError, v1};
 use tercet_streams::{ClientName, Header, NewRecord as Record, Operation};
 
-use super::format::{as_utf8, require_json};
-use super::json;
+use super::append_columns::ColumnReader;
+use super::format::as_json;
 use super::params::{self, Params};
 use super::path::Named;
 use super::records::{Wait, submission_of};
+use super::{columns, json};
 use crate::command::steps::{Append, name_of};
 use crate::command::{invalid, units};
 use crate::net::Problem;
 use crate::net::body::whole_body;
-use crate::net::headers;
+use crate::net::headers::{self, ContentType};
 use crate::service::Context;
 use crate::service::queues::acknowledgements;
 use crate::service::write::operations::operations_of;
@@ -370,9 +371,25 @@ pub(super) fn object_in<'de, T: Deserialize<'de>>(body: &'de [u8]) -> Result<T, 
     Ok(object)
 }
 
-/// Returns the operations in the body of a client's request.
-fn operations_in(body: &[u8], client: &ClientName) -> Result<Vec<Operation>, ApiError> {
-    let AppendRequest { appends, positions, trims, acks, exact_units } = object_in(body)?;
+/// Reads a request whose records follow it in columns.
+fn request_in_columns(body: &[u8]) -> Result<AppendRequest, ApiError> {
+    let mut reader = ColumnReader::new(body);
+    let mut request: AppendRequest = object_in(reader.head()?)?;
+    for append in &mut request.appends {
+        if !append.records.is_empty() {
+            return Err(invalid(
+                "the head of a body in columns has records: leave its lists empty",
+            ));
+        }
+        append.records = reader.section()?;
+    }
+    reader.finish()?;
+    Ok(request)
+}
+
+/// Returns the operations of a client's request.
+fn operations_in(request: AppendRequest, client: &ClientName) -> Result<Vec<Operation>, ApiError> {
+    let AppendRequest { appends, positions, trims, acks, exact_units } = request;
     // An empty name is more likely a variable that is not set than a wish for `default`, so
     // `name_of` refuses it.
     let names = appends
@@ -408,8 +425,15 @@ pub(crate) async fn append(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<v1::AppendResponse>, Problem> {
-    let parse = |body: &[u8]| operations_in(body, &context.node.client);
-    carry_out(&context, &params, headers, body, &parse).await
+    let parse = |body: &Bytes| {
+        let request = if ContentType::of(&headers)?.essence == columns::CONTENT_TYPE {
+            request_in_columns(body)?
+        } else {
+            object_in(&as_json(&headers, body)?)?
+        };
+        Ok(operations_in(request, &context.node.client)?)
+    };
+    carry_out(&context, &params, &headers, body, &parse).await
 }
 
 /// Acknowledge jobs
@@ -427,33 +451,32 @@ pub(crate) async fn acknowledge(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<v1::AppendResponse>, Problem> {
-    let parse = |body: &[u8]| {
-        let mut ack: Acknowledgement = object_in(body)?;
+    let parse = |body: &Bytes| {
+        let mut ack: Acknowledgement = object_in(&as_json(&headers, body)?)?;
         if *ack.queue.get_or_insert_with(|| queue.clone()) != queue {
-            return Err(invalid("the path and the body name different queues"));
+            return Err(invalid("the path and the body name different queues").into());
         }
-        acknowledgements(&context.node.client, &[ack.into()])
+        Ok(acknowledgements(&context.node.client, &[ack.into()])?)
     };
-    carry_out(&context, &params, headers, body, &parse).await
+    carry_out(&context, &params, &headers, body, &parse).await
 }
 
-type Parse<'a> = dyn Fn(&[u8]) -> Result<Vec<Operation>, ApiError> + Sync + 'a;
+type Parse<'a> = dyn Fn(&Bytes) -> Result<Vec<Operation>, Problem> + Sync + 'a;
 
-/// Reads a body of JSON, and submits the operations that `parse` finds in it as one request.
+/// Reads a body, and submits the operations that `parse` finds in it as one request.
 async fn carry_out(
     context: &Context,
     params: &AppendParams,
-    headers: HeaderMap,
+    headers: &HeaderMap,
     body: Body,
     parse: &Parse<'_>,
 ) -> Result<Json<v1::AppendResponse>, Problem> {
-    let (body, taken) = whole_body(context, &headers, body, params.timeout).await?;
-    require_json(&headers)?;
-    headers::absent(&headers, "Expect-Next")?;
+    let (body, taken) = whole_body(context, headers, body, params.timeout).await?;
+    headers::absent(headers, "Expect-Next")?;
     let begun = Instant::now();
-    let operations = parse(&as_utf8(&body)?)?;
+    let operations = parse(&body)?;
     let submission =
-        submission_of(&headers, operations, params.wait, context.deadline(params.timeout))?;
+        submission_of(headers, operations, params.wait, context.deadline(params.timeout))?;
     drop(body);
     Ok(Json(context.append(submission, taken, begun).await?))
 }
@@ -468,7 +491,33 @@ mod tests {
     use super::*;
 
     fn parse(body: &[u8]) -> Result<Vec<Operation>, ApiError> {
-        operations_in(body, &ClientName::ANONYMOUS)
+        operations_in(object_in(body)?, &ClientName::ANONYMOUS)
+    }
+
+    #[test]
+    fn each_append_in_columns_takes_the_next_section() {
+        let body_of = |records: Value, values: &[u8]| {
+            let appends = ["a", "b"].map(|stream| json!({"stream": stream, "records": records}));
+            let head = json!({"appends": appends}).to_string();
+            let mut body = u32::try_from(head.len()).unwrap().to_le_bytes().to_vec();
+            body.extend(head.bytes());
+            for value in values {
+                body.extend([1, 0, -1, -1, 1, -1, 0].into_iter().flat_map(i32::to_le_bytes));
+                body.push(*value);
+            }
+            body
+        };
+        let request = request_in_columns(&body_of(json!([]), b"xy")).unwrap();
+        let records = Vec::from_iter(request.appends.into_iter().map(|append| append.records));
+        assert_eq!(records, ["x", "y"].map(|value| [Record::from(Bytes::from(value))]));
+        for (body, says) in [
+            (body_of(json!([]), b"x"), "ends too early"),
+            (body_of(json!([]), b"xyz"), "29 bytes follow"),
+            (body_of(json!([{"value": "lost"}]), b"xy"), "leave its lists empty"),
+        ] {
+            let why = request_in_columns(&body).err().unwrap().message;
+            assert!(why.contains(says), "{why}");
+        }
     }
 
     #[test]

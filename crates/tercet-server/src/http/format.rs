@@ -106,18 +106,18 @@ impl BodyFormat {
     }
 }
 
-/// Refuses a body that its sender says is not JSON.
-pub(super) fn require_json(headers: &HeaderMap) -> Result<(), Problem> {
+/// Returns a body of JSON in UTF-8. Refuses one that its sender says is something else.
+pub(super) fn as_json(headers: &HeaderMap, body: &Bytes) -> Result<Bytes, Problem> {
     let ContentType { essence, .. } = ContentType::of(headers)?;
     // curl calls everything a form.
     if matches!(essence.as_str(), "application/json" | "application/x-www-form-urlencoded" | "") {
-        return Ok(());
+        return as_utf8(body);
     }
     Err(unsupported(format!("this request takes application/json, and not {essence}")))
 }
 
 /// Returns text in UTF-8, without a byte order mark.
-pub(super) fn as_utf8(body: &Bytes) -> Result<Bytes, Problem> {
+fn as_utf8(body: &Bytes) -> Result<Bytes, Problem> {
     match tercet_text::decode(body) {
         Ok(Cow::Borrowed(text)) => Ok(body.slice_ref(text.as_bytes())),
         Ok(Cow::Owned(text)) => Ok(text.into_bytes().into_boxed_slice().into()),

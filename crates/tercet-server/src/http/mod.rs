@@ -5,6 +5,7 @@
 //! handlers.
 
 pub(crate) mod append;
+mod append_columns;
 pub(crate) mod cluster;
 mod columns;
 pub(crate) mod diagnostics;

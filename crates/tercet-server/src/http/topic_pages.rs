@@ -12,7 +12,7 @@ use tercet_client::{ApiError, v1};
 
 use super::append::{object_in, objects};
 use super::columns;
-use super::format::{as_utf8, require_json};
+use super::format::as_json;
 use super::json::StreamPage;
 use super::params::{self, Params};
 use super::path::Named;
@@ -184,9 +184,8 @@ async fn starts_in(
     timeout: Option<Duration>,
 ) -> Result<Vec<v1::PartitionStart>, Problem> {
     let (body, _taken) = whole_body(context, headers, body, timeout).await?;
-    require_json(headers)?;
     check_request_bytes(body.len())?;
-    let ReadTopicRequest { partitions } = object_in(&as_utf8(&body)?)?;
+    let ReadTopicRequest { partitions } = object_in(&as_json(headers, &body)?)?;
     let starts: Result<_, ApiError> = partitions.into_iter().map(TryInto::try_into).collect();
     Ok(starts?)
 }

@@ -82,7 +82,8 @@ pub(crate) async fn whole_body(
 /// Returns about the most memory that a body of any format takes when it is decoded.
 fn decoded_max(body: &[u8]) -> usize {
     // Each operation, record and header has a `{` or a line feed. A long body is not searched, but
-    // taken to consist of the shortest part there is, a header without a name.
+    // taken to consist of the shortest part there is, a header without a name. The records of a
+    // short body in columns are missed here. They are few, and count as soon as they are decoded.
     let parts = if body.len() <= SMALL_BYTES / 8 {
         1 + memchr::memchr2_iter(b'{', b'\n', body).count()
     } else {
