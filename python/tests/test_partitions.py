@@ -129,9 +129,10 @@ def test_a_long_partition_does_not_hold_up_the_others(topic):
             partition.append(["a"] * count)
     consumer, turns = topic.consumer("c"), []
     for _ in range(6):
-        turns.append(consumer.next_page(2)[0].partition)
+        turns += [record.partition for record in consumer.next_page(2)]
         consumer.commit()
-    assert (turns, consumer.offsets) == ([0, 1, 3, 0, 3, 0], [7, 2, 1, 4])
+    assert turns == [0, 0, 1, 3, 3, 0, 0, 3, 0, 0]
+    assert consumer.offsets == [7, 2, 1, 4]
 
 
 def test_an_idle_consumer_makes_few_requests_however_many_partitions_it_has(shared, topic):
@@ -200,18 +201,41 @@ def test_a_read_goes_on_at_a_node_that_reads_only_single_partitions(shared, topi
 def test_a_rewind_repeats_the_pages_in_their_order(topic):
     fill(topic)
     consumer = topic.consumer("c")
-    pages = [consumer.read_ahead() for _ in range(3)]
+    pages = [consumer.read_ahead(30) for _ in range(3)]
     consumer.rewind()
-    assert [consumer.read_ahead() for _ in range(3)] == pages
+    assert [consumer.read_ahead(30) for _ in range(3)] == pages
 
 
 def test_a_failed_page_comes_again_before_those_of_other_partitions(topic):
     fill(topic)
     consumer = topic.consumer("c")
-    consumer.next_page()
+    consumer.next_page(30)
     consumer.commit()
-    failed = consumer.next_page()
-    assert consumer.next_page() == failed
+    failed = consumer.next_page(30)
+    assert consumer.next_page(30) == failed
+
+
+@pytest.mark.parametrize(
+    ("value", "counts"),
+    [(b"a", [25, 25, 10]), (bytes(60_000), [18, 18, 18, 6])],
+    ids=["small", "large"],
+)
+def test_a_page_joins_short_partitions_while_its_results_fit_a_request(
+    client, topic, value, counts
+):
+    topic.configure(partitions=60)
+    request = client.atomic()
+    for partition in topic.partitions():
+        request.append(partition, value)
+    request.send()
+    results = client.stream(f"{topic.name}.results")
+    consumer = topic.consumer("c")
+    pages = []
+    while page := consumer.next_page(wait=0):
+        consumer.commit_with(client.atomic().append(results, values(page)))
+        pages.append(page)
+    assert [len(page) for page in pages] == counts
+    assert topic.consumer("c").offsets == [2] * 60
 
 
 @on_both_networks
@@ -250,6 +274,18 @@ def test_a_consumer_that_seldom_commits_remembers_little_and_skips_nothing(topic
     assert len(consumer._core._returned._runs) <= 16
     consumer.commit(done[-1])
     assert sorted(values([*done, *topic.consumer("c").records(wait=0)])) == SENT
+
+
+def test_a_commit_of_half_a_page_does_not_hide_that_another_has_done_the_rest(client, topic):
+    for partition in topic.partitions()[:2]:
+        partition.append("a")
+    slow = topic.consumer("c")
+    first, second = slow.next_page()
+    client.atomic().position(topic.partitions()[1], "c", 2).send()
+    slow.commit(first)
+    assert slow.read_ahead(wait=0) == []
+    with pytest.raises(tercet.Conflict):
+        slow.commit_with(client.atomic().append(f"{topic.name}.results", "twice"), second)
 
 
 def test_two_instances_write_each_result_once(client, topic):

@@ -6,7 +6,7 @@ The records between the two have been returned, and are not committed. A rewind 
 A commit that names no record is refused if there is a sign that the work on one has failed.
 """
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Container
 from itertools import islice
 from shlex import quote
 
@@ -27,6 +27,9 @@ from .source import Source, StreamSource, TopicSource
 # How often `next_page` repeats uncommitted records unasked. A program that gathers pages makes the
 # same calls as one whose work has failed, and would never end.
 _REPETITIONS_MAX = 2
+# No further partition joins a page from here on, so that `commit_with` fits into one request.
+_JOINED_RUNS_MAX = PARTS_MAX // 4
+_JOINED_BYTES_MAX = 1 << 20
 _HOW_TO_GO_ON = "call rewind() after work that has failed, or read_ahead() for a further page"
 _PARTLY_COMMITTED = "the offsets of other partitions were stored: see `offsets`"
 
@@ -46,8 +49,8 @@ class Consumer:
         self._beginnings: dict[int, Mark] = {}
         # The partitions in which another has moved the offset.
         self._stale: set[int] = set()
-        # The partitions of a topic that may have neither an offset nor a returned record.
-        self._unread: list[int] = []
+        # The partitions of a topic that may have no offset.
+        self._without_offset: list[int] = []
         # The partition of the records that were returned last.
         self._latest: int | None = None
         self._may_commit = False
@@ -139,7 +142,7 @@ class Consumer:
             offset = Offset(self._transport, partition_name(topic, partition), self.name)
             offset.find_in(described)
             self._offsets.append(offset)
-            self._unread.append(partition)
+            self._without_offset.append(partition)
             return self._reader_at(partition, described["id"])
 
         self._topic = topic
@@ -192,7 +195,25 @@ class Consumer:
 
     async def _page(self, limit: int, wait: float) -> list[Record]:
         partition = await self._ready(limit, wait)
-        return [] if partition is None else self._pages.new(self._take(partition, limit))
+        if partition is None:
+            return []
+        return self._pages.new(self._take_several(partition, limit))
+
+    def _take_several(self, first: int, limit: int) -> list[Record]:
+        """Fills a short page from the next partitions, because each page costs a commit."""
+        records: list[Record] = []
+        size = 0
+        partition: int | None = first
+        while partition is not None:
+            taken = self._take(partition, limit - len(records))
+            records += taken
+            if len(records) == limit or self._returned.run_count() >= _JOINED_RUNS_MAX:
+                break
+            size += sum([len(record.value) for record in taken])
+            if size >= _JOINED_BYTES_MAX:
+                break
+            partition = self._source.next_filled()
+        return records
 
     async def _next_in_loop(self, wait: float) -> Record:
         partition = await self._ready(PAGE_RECORDS, wait)
@@ -278,7 +299,7 @@ class Consumer:
         reader = self._source.readers[partition]
         start = self._start_of(partition)
         if start is None and self._topic is not None:
-            return None  # It has returned nothing, and `_store_unread` gives it an offset.
+            return None  # It has returned nothing, and `_store_beginnings` gives it an offset.
         if not reader.next_seq or (start and start.next_seq == reader.next_seq):
             return None
         return Mark(reader.next_seq, reader._purged_seq)
@@ -325,7 +346,7 @@ class Consumer:
             raise
 
     async def _store(self, atomic: Atomic, marks: dict[int, Mark]) -> list[Appended]:
-        await self._store_unread()
+        await self._store_beginnings(marks)
         try:
             appended = await self._send(atomic, marks)
         except Conflict as error:
@@ -341,20 +362,22 @@ class Consumer:
             self._forget_pages()
         return appended
 
-    async def _store_unread(self) -> None:
-        """Gives an offset to each partition without one. Else a later instance would see no gap."""
-        self._unread = [partition for partition in self._unread if not self._start_of(partition)]
-        unread = {}
-        for partition in self._unread:
+    async def _store_beginnings(self, moving: Container[int]) -> None:
+        """Gives an offset to each other partition without one. Else a later instance would see no gap."""
+        self._without_offset = [it for it in self._without_offset if not self._offsets[it].stored]
+        starts = {}
+        for partition in self._without_offset:
             reader = self._source.readers[partition]
-            if reader.next_seq and partition not in self._stale:
-                unread[partition] = Mark(reader.next_seq, reader._purged_seq)
-        while marks := _first_of(unread):
-            unread = {partition: unread[partition] for partition in unread.keys() - marks.keys()}
+            if reader.next_seq and partition not in self._stale and partition not in moving:
+                place = Mark(reader.next_seq, reader._purged_seq)
+                starts[partition] = self._beginnings.get(partition, place)
+        while marks := _first_of(starts):
+            starts = {partition: starts[partition] for partition in starts.keys() - marks.keys()}
             try:
                 await self._send(self._nothing(), marks)
             except Conflict:
-                self._stale.update(marks)
+                # Where records were returned, their commit must still meet the conflict.
+                self._stale.update(marks.keys() - self._beginnings.keys())
             else:
                 for partition, mark in marks.items():
                     self._offsets[partition].set(mark)

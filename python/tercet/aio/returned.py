@@ -40,6 +40,10 @@ class Returned:
     def __bool__(self) -> bool:
         return bool(self._runs)
 
+    def run_count(self) -> int:
+        """Returns a bound on the number of offsets that a commit moves."""
+        return len(self._runs)
+
     def first_partition(self) -> int:
         return self._runs[0].partition
 

@@ -31,6 +31,9 @@ class Source(Protocol):
     async def ready(self, limit: int, wait: float) -> int | None:
         """Returns a partition whose reader has records in its buffer, or none after `wait`."""
 
+    def next_filled(self) -> int | None:
+        """Does the same without a request."""
+
     def replace(self, partition: int, reader: Reader) -> None:
         """Goes on at another place in a partition."""
 
@@ -44,6 +47,9 @@ class StreamSource:
     async def ready(self, limit: int, wait: float) -> int | None:
         self.moved.add(0)
         await self.readers[0]._fill(limit, wait)
+        return self.next_filled()
+
+    def next_filled(self) -> int | None:
         return 0 if self.readers[0]._buffer else None
 
     def replace(self, partition: int, reader: Reader) -> None:
