@@ -64,8 +64,9 @@ def test_a_retry_of_dead_letters_that_fails_halfway(proxy, stream, queue):
 @pytest.mark.parametrize("names_record", [False, True])
 def test_a_commit_that_fails_halfway(proxy, wide, names_record):
     consumer = wide.consumer("c")
-    records = [consumer.read_ahead()[0] for _ in range(101)]
-    proxy.script = ["pass", FORBIDDEN]
+    records = [consumer.read_ahead(1)[0] for _ in range(101)]
+    # The first request stores where the last partition began.
+    proxy.script = ["pass", "pass", FORBIDDEN]
     with fails("FORBIDDEN", "unknown", match="other partitions were stored"):
         consumer.commit(records[-1] if names_record else None)
     assert consumer.offsets.count(2) == 100

@@ -229,3 +229,27 @@ def test_a_list_has_more_topics_than_a_page(tercet_cluster):
 def test_wrong_arguments_are_explained(client, call, kind, advice):
     with pytest.raises(kind, match=advice):
         call(client)
+
+
+@pytest.mark.parametrize("is_old_first", [True, False])
+def test_a_repeated_tombstone_is_not_called_new_across_an_upgrade(shared, topic, is_old_first):
+    batch = [NewRecord(None, key=key) for key in "abcdefgh"]
+    with Proxy(shared.nodes[0]) as proxy, tercet.Client(proxy.url, timeout=TIMEOUT) as client:
+
+        def append(*, is_old):
+            proxy.script = []
+            own = client.topic(topic.name)
+            own.partition_of("a")
+            # After its first attempt, it describes the topic and tries each count of partitions.
+            attempt = [refusal(400, "UPGRADE_NEEDED"), "pass"]
+            proxy.script = [*attempt, "pass", *attempt * 7] if is_old else []
+            return own.append(batch, idempotency_key=topic.name)
+
+        first = append(is_old=is_old_first)
+        if is_old_first:
+            assert append(is_old=False) == [it._replace(duplicate=True) for it in first]
+        else:
+            with pytest.raises(tercet.Error, match="through a newer node") as caught:
+                append(is_old=True)
+            assert caught.value.may_have_happened
+    assert topic.describe().records == len(batch)

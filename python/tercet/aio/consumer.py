@@ -30,7 +30,10 @@ _REPETITIONS_MAX = 2
 # No further partition joins a page from here on, so that `commit_with` fits into one request.
 _JOINED_RUNS_MAX = PARTS_MAX // 4
 _JOINED_BYTES_MAX = 1 << 20
-_HOW_TO_GO_ON = "call rewind() after work that has failed, or read_ahead() for a further page"
+_HOW_TO_GO_ON = (
+    "call rewind() after work that has failed or a commit of half a page, "
+    "or read_ahead() for a further page"
+)
 _PARTLY_COMMITTED = "the offsets of other partitions were stored: see `offsets`"
 
 

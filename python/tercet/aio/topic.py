@@ -29,6 +29,10 @@ from .topic_reader import TopicReader
 _ATTEMPTS = 3
 # The topic has grown, or has a successor. The idempotency key keeps a further attempt safe.
 _OF_OTHER_PARTITIONS = {"NOT_FOUND", "RECREATED", "PARTITIONED"}
+_MAY_BE_SAME_CALL = (
+    "this key was used before, with other records or through a newer node: a node of 0.4.0 cannot "
+    "tell for tombstones. If an upgrade is under way, repeat the call when that is done"
+)
 
 _Batch = list[Data | NewRecord | None]
 
@@ -89,15 +93,22 @@ class Topic:
         async def send(ids: Sequence[int]) -> list[Appended]:
             without_value = [it for it in records if getattr(it, "value", it) is None]
             has_tombstones = any(_is_tombstone(value, key) for value in without_value)
-            searches = has_tombstones and not self._transport.is_node_old
             try:
-                return await request(ids, searches=searches).send(idempotency_key=request_key)
+                return await request(ids, searches=has_tombstones).send(idempotency_key=request_key)
             except Error as error:
-                is_too_new = error.reason == "UPGRADE_NEEDED" or is_about(error, "exact_units")
-                if not searches or not is_too_new:
+                # An earlier call with this key may have met a node of 0.4.0, and taken its form.
+                if not has_tombstones or not (_is_too_new(error) or error.reason == "KEY_REUSED"):
                     raise
-                with after(error):
+                return await send_in_old_form(ids, error)
+
+        async def send_in_old_form(ids: Sequence[int], refusal: Error) -> list[Appended]:
+            try:
+                with after(refusal):
                     return await request(ids, searches=False).send(idempotency_key=request_key)
+            except Error as error:
+                if error.reason == "KEY_REUSED" and _is_too_new(refusal):
+                    raise Error("KEY_REUSED", _MAY_BE_SAME_CALL, "unknown") from error
+                raise
 
         return await self._send_by_ids(send)
 
@@ -286,6 +297,10 @@ def _by_partition(
     for number, value in zip(numbers, records):
         batches[number % count].append(value)
     return batches
+
+
+def _is_too_new(error: Error) -> bool:
+    return error.reason == "UPGRADE_NEEDED" or is_about(error, "exact_units")
 
 
 def _key_of(value: Data | NewRecord | None, shared_key: Data | None) -> bytes | None:

@@ -373,17 +373,21 @@ pub(super) fn object_in<'de, T: Deserialize<'de>>(body: &'de [u8]) -> Result<T, 
 
 /// Reads a request whose records follow it in columns.
 fn request_in_columns(body: &[u8]) -> Result<AppendRequest, ApiError> {
+    let broken =
+        |place: &str, why: String| invalid(format!("{place} of the body in columns: {why}"));
     let mut reader = ColumnReader::new(body);
-    let mut request: AppendRequest = object_in(reader.head()?)?;
-    for append in &mut request.appends {
+    let head = reader.head().map_err(|why| broken("the head", why))?;
+    let mut request: AppendRequest = object_in(head)?;
+    for (index, append) in request.appends.iter_mut().enumerate() {
         if !append.records.is_empty() {
             return Err(invalid(
                 "the head of a body in columns has records: leave its lists empty",
             ));
         }
-        append.records = reader.section()?;
+        append.records =
+            reader.section().map_err(|why| broken(&format!("appends[{index}]"), why))?;
     }
-    reader.finish()?;
+    reader.finish().map_err(|why| broken("the end", why))?;
     Ok(request)
 }
 
@@ -511,7 +515,7 @@ mod tests {
         let records = Vec::from_iter(request.appends.into_iter().map(|append| append.records));
         assert_eq!(records, ["x", "y"].map(|value| [Record::from(Bytes::from(value))]));
         for (body, says) in [
-            (body_of(json!([]), b"x"), "ends too early"),
+            (body_of(json!([]), b"x"), "appends[1] of the body in columns: 4 bytes are needed"),
             (body_of(json!([]), b"xyz"), "29 bytes follow"),
             (body_of(json!([{"value": "lost"}]), b"xy"), "leave its lists empty"),
         ] {

@@ -10,15 +10,12 @@
 //! The head is the request in JSON, with empty lists of records.
 
 use bytes::Bytes;
-use tercet_client::ApiError;
 use tercet_streams::{Header, NewRecord};
-
-use crate::command::invalid;
 
 /// The length or the time of a part that a record does not have.
 const ABSENT: i32 = -1;
 
-/// The part of a body that is not read yet.
+/// The part of a body that is not read yet. Its errors are sentences for the client.
 pub(super) struct ColumnReader<'a> {
     rest: &'a [u8],
 }
@@ -28,26 +25,28 @@ impl<'a> ColumnReader<'a> {
         Self { rest: body }
     }
 
-    pub(super) fn head(&mut self) -> Result<&'a [u8], ApiError> {
-        let length = self.count()?;
-        self.take(length)
+    pub(super) fn head(&mut self) -> Result<&'a [u8], String> {
+        let length = self.count("its length")?;
+        self.take("its JSON", length)
     }
 
     /// Returns the records of the next section.
-    pub(super) fn section(&mut self) -> Result<Vec<NewRecord>, ApiError> {
-        let count = self.count()?;
-        let header_count = self.count()?;
-        let times = self.numbers(count)?;
-        let value_lengths = self.numbers(count)?;
-        let key_lengths = self.numbers(count)?;
-        let header_counts = self.numbers(count)?.iter().map(|it| u32::from_le_bytes(*it) as usize);
-        let header_lengths = self.numbers(header_count.saturating_mul(2))?;
+    pub(super) fn section(&mut self) -> Result<Vec<NewRecord>, String> {
+        let count = self.count("the number of records")?;
+        let header_count = self.count("the number of headers")?;
+        let times = self.numbers("the times", count)?;
+        let value_lengths = self.numbers("the lengths of the values", count)?;
+        let key_lengths = self.numbers("the lengths of the keys", count)?;
+        let header_counts = self.numbers("the counts of headers", count)?;
+        let header_counts = header_counts.iter().map(|it| u32::from_le_bytes(*it) as usize);
+        let header_lengths =
+            self.numbers("the lengths of the headers", header_count.saturating_mul(2))?;
         if header_counts.clone().fold(0, usize::saturating_add) != header_count {
-            return Err(broken("the headers do not fit their counts"));
+            return Err(format!("the records' counts of headers do not add up to {header_count}"));
         }
-        let values = self.parts(value_lengths)?;
-        let keys = self.parts(key_lengths)?;
-        let mut header_parts = self.parts(header_lengths)?;
+        let values = self.parts("the values", value_lengths)?;
+        let keys = self.parts("the keys", key_lengths)?;
+        let mut header_parts = self.parts("the headers", header_lengths)?;
 
         let mut records = Vec::with_capacity(count);
         for (((value, key), time), own_headers) in values.zip(keys).zip(times).zip(header_counts) {
@@ -60,58 +59,61 @@ impl<'a> ColumnReader<'a> {
     }
 
     /// Checks that the whole body was read.
-    pub(super) fn finish(self) -> Result<(), ApiError> {
+    pub(super) fn finish(self) -> Result<(), String> {
         match self.rest.len() {
             0 => Ok(()),
-            left => Err(broken(&format!("{left} bytes follow the section of the last append"))),
+            left => Err(format!("{left} bytes follow the section of the last append")),
         }
     }
 
-    fn take(&mut self, length: usize) -> Result<&'a [u8], ApiError> {
-        self.rest.split_off(..length).ok_or_else(|| broken("it ends too early"))
+    fn take(&mut self, what: &str, length: usize) -> Result<&'a [u8], String> {
+        let left = self.rest.len();
+        let too_short = || format!("{length} bytes are needed for {what}, and {left} are left");
+        self.rest.split_off(..length).ok_or_else(too_short)
     }
 
-    fn count(&mut self) -> Result<usize, ApiError> {
-        Ok(u32::from_le_bytes(self.numbers(1)?[0]) as usize)
+    fn count(&mut self, what: &str) -> Result<usize, String> {
+        Ok(u32::from_le_bytes(self.numbers(what, 1)?[0]) as usize)
     }
 
-    fn numbers<const BYTES: usize>(&mut self, count: usize) -> Result<&'a [[u8; BYTES]], ApiError> {
-        let (numbers, _) = self.take(count.saturating_mul(BYTES))?.as_chunks();
+    fn numbers<const BYTES: usize>(
+        &mut self,
+        what: &str,
+        count: usize,
+    ) -> Result<&'a [[u8; BYTES]], String> {
+        let (numbers, _) = self.take(what, count.saturating_mul(BYTES))?.as_chunks();
         Ok(numbers)
     }
 
     /// Returns the parts that have these lengths.
     fn parts(
         &mut self,
+        what: &str,
         lengths: &'a [[u8; 4]],
-    ) -> Result<impl Iterator<Item = Option<Bytes>> + use<'a>, ApiError> {
+    ) -> Result<impl Iterator<Item = Option<Bytes>> + use<'a>, String> {
         let lengths = lengths.iter().map(|it| i32::from_le_bytes(*it));
         if lengths.clone().any(|length| length < ABSENT) {
-            return Err(broken("a length is below -1"));
+            return Err(format!("a length of {what} is below -1"));
         }
         let lengths = lengths.map(|length| usize::try_from(length).ok());
         let total = lengths.clone().flatten().fold(0, usize::saturating_add);
         // A slice would keep the whole body in memory, while the budget counts only the records.
-        let mut bytes = Bytes::copy_from_slice(self.take(total)?);
+        let mut bytes = Bytes::copy_from_slice(self.take(what, total)?);
         Ok(lengths.map(move |length| Some(bytes.split_to(length?))))
     }
 }
 
-fn next_header(parts: &mut impl Iterator<Item = Option<Bytes>>) -> Result<Header, ApiError> {
+fn next_header(parts: &mut impl Iterator<Item = Option<Bytes>>) -> Result<Header, String> {
     let name = parts.next().flatten().and_then(|name| String::from_utf8(name.into()).ok());
-    let name = name.ok_or_else(|| broken("the name of a header is absent, or is not UTF-8"))?;
+    let name = name.ok_or("the name of a header is absent, or is not UTF-8")?;
     Ok(Header { name, value: parts.next().flatten() })
 }
 
-fn time_of(time_ms: i64) -> Result<Option<u64>, ApiError> {
+fn time_of(time_ms: i64) -> Result<Option<u64>, String> {
     if time_ms == i64::from(ABSENT) {
         return Ok(None);
     }
-    u64::try_from(time_ms).map(Some).map_err(|_| broken("a time is below -1"))
-}
-
-fn broken(why: &str) -> ApiError {
-    invalid(format!("the body has no valid columns: {why}"))
+    u64::try_from(time_ms).map(Some).map_err(|_| "a time is below -1".to_owned())
 }
 
 #[cfg(test)]
@@ -123,7 +125,7 @@ mod tests {
     use super::*;
     use crate::http::columns;
 
-    fn read(body: &[u8]) -> Result<Vec<NewRecord>, ApiError> {
+    fn read(body: &[u8]) -> Result<Vec<NewRecord>, String> {
         let mut reader = ColumnReader::new(body);
         reader.head()?;
         let records = reader.section()?;
@@ -143,15 +145,15 @@ mod tests {
         assert_eq!(whole, [NewRecord { headers, ..Bytes::from("v").into() }]);
         for (words, bytes, says) in [
             ([1, 1, -2, -1, 1, -1, 1, 1, -1], &b"vh"[..], "a time is below -1"),
-            ([1, 1, -1, -1, 1, -2, 1, 1, -1], b"vh", "a length is below -1"),
-            ([1, 1, -1, -1, 1, -1, 2, 1, -1], b"vh", "do not fit their counts"),
+            ([1, 1, -1, -1, 1, -2, 1, 1, -1], b"vh", "a length of the keys is below -1"),
+            ([1, 1, -1, -1, 1, -1, 2, 1, -1], b"vh", "do not add up to 1"),
             ([1, 1, -1, -1, 1, -1, 1, -1, 1], b"vh", "name of a header is absent"),
             ([1, 1, -1, -1, 1, -1, 1, 1, -1], b"v\xff", "is not UTF-8"),
             ([1, 1, -1, -1, 1, -1, 1, 1, -1], b"vh..", "2 bytes follow"),
-            ([1, 1, -1, -1, i32::MAX, -1, 1, 1, -1], b"vh", "ends too early"),
-            ([-1, -1, -1, -1, 1, -1, 1, 1, -1], b"vh", "ends too early"),
+            ([1, 1, -1, -1, i32::MAX, -1, 1, 1, -1], b"vh", "for the values, and 2 are left"),
+            ([-1, -1, -1, -1, 1, -1, 1, 1, -1], b"vh", "needed for the times"),
         ] {
-            let why = read(&body_of(&words, bytes)).unwrap_err().message;
+            let why = read(&body_of(&words, bytes)).unwrap_err();
             assert!(why.contains(says), "{words:?}: {why}");
         }
     }

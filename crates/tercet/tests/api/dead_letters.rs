@@ -70,6 +70,8 @@ fn a_retry_reaches_only_its_queue_and_only_its_job() {
 #[ignore = "run by cargo xtask test"]
 fn a_retry_takes_a_job_that_has_just_died() {
     on_three("a_retry_takes_a_job_that_has_just_died", 1, |cluster, _| {
+        cluster.start_all()?;
+        cluster.await_healed()?;
         let client = cluster.client();
         let queue = client.queue("q");
         cluster.run(client.stream("jobs").append(["a", "b", "c"]))?;
