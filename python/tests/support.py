@@ -90,9 +90,13 @@ def leader_first(cluster, timeout=TIMEOUT):
 
 
 def free_address():
-    with socket.socket() as sock:
-        sock.bind(("127.0.0.1", 0))
-        return f"127.0.0.1:{sock.getsockname()[1]}"
+    """Returns an address that the system gives to nobody else for a minute, and a node can take."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
+        with socket.create_connection(("127.0.0.1", port)):
+            # The end that closes first stays in TIME_WAIT, which reserves its port.
+            listener.accept()[0].close()
+    return f"127.0.0.1:{port}"
 
 
 class Proxy(ThreadingHTTPServer):

@@ -4,7 +4,6 @@
 use std::fmt::Write as _;
 use std::fs;
 use std::io::{BufRead as _, BufReader};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -250,14 +249,8 @@ fn three_agents() -> anyhow::Result<()> {
     for id in 1..=3 {
         agents.push(Agent::start(&[], "127.0.0.1:0", &dir.path().join(format!("a{id}")))?);
     }
-    // All ports stay in use until the last one is chosen, so that no port is chosen twice.
-    let listeners: Vec<TcpListener> =
-        (0..6).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
-    let addresses: Vec<String> = listeners
-        .iter()
-        .map(|listener| listener.local_addr().map(|address| address.to_string()))
-        .collect::<Result<_, _>>()?;
-    drop(listeners);
+    let ports = free_ports(6)?;
+    let addresses: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
     let mut text = String::new();
     for (id, agent) in (1..).zip(&agents) {
         let (client, peer) = (&addresses[2 * id - 2], &addresses[2 * id - 1]);
