@@ -38,7 +38,7 @@ impl<'a> ColumnReader<'a> {
         let value_lengths = self.numbers("the lengths of the values", count)?;
         let key_lengths = self.numbers("the lengths of the keys", count)?;
         let header_counts = self.numbers("the counts of headers", count)?;
-        let header_counts = header_counts.iter().map(|it| u32::from_le_bytes(*it) as usize);
+        let header_counts = header_counts.iter().map(|bytes| u32::from_le_bytes(*bytes) as usize);
         let header_lengths =
             self.numbers("the lengths of the headers", header_count.saturating_mul(2))?;
         if header_counts.clone().fold(0, usize::saturating_add) != header_count {
@@ -91,7 +91,7 @@ impl<'a> ColumnReader<'a> {
         what: &str,
         lengths: &'a [[u8; 4]],
     ) -> Result<impl Iterator<Item = Option<Bytes>> + use<'a>, String> {
-        let lengths = lengths.iter().map(|it| i32::from_le_bytes(*it));
+        let lengths = lengths.iter().map(|bytes| i32::from_le_bytes(*bytes));
         if lengths.clone().any(|length| length < ABSENT) {
             return Err(format!("a length of {what} is below -1"));
         }
